@@ -66,7 +66,9 @@ pub fn install(cluster: &mut Cluster, host: u32, programs: &Path, version: &str)
 /// commands reach the agent through every node.
 pub fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
     cluster.create_sleeper(agent);
-    shell(cluster, agent, "echo packed > luggage");
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("luggage"), "packed").unwrap();
+    cluster.ok(&["agent", "home", "import", agent, home.path().to_str().unwrap()]);
     let first = host_of(&cluster.agent(agent));
     for step in 0..NODES {
         let next = (first + step) % NODES + 1;

@@ -8,10 +8,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-pub use fleet_client::request_id;
-use fleet_client::{Client, Context, ContextError, Link, OUTCOME_WARNING, with_unknown_outcome};
+use fleet_client::{Client, Context, ContextError, OUTCOME_WARNING, with_unknown_outcome};
+pub use fleet_client::{call, request_id};
 use fleet_proto::v1::{ListNodesRequest, Role, node_service_client::NodeServiceClient};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use crate::{
     args::{CONFIG, Global},
@@ -132,8 +132,35 @@ const PROGRESS_FIRST: u64 = 5;
 /// Seconds between later progress messages.
 const PROGRESS_EVERY: u64 = 30;
 
-/// Calls `look` until it returns a result or `seconds` are over. Prints from time to time what the
-/// command waits for, because a silent command looks as if it hung.
+/// Prints from time to time what a command waits for, because a silent command looks as if it hung.
+pub struct Progress {
+    what: String,
+    began: tokio::time::Instant,
+    next_seconds: u64,
+}
+
+impl Progress {
+    /// Begins a wait. `what` says what is missing, like "agent f/a is not ready".
+    pub fn new(what: String) -> Self {
+        Self { what, began: tokio::time::Instant::now(), next_seconds: PROGRESS_FIRST }
+    }
+
+    /// Prints the obstacle if a message is due.
+    pub fn note(&mut self, obstacle: &str) {
+        let waited = self.began.elapsed().as_secs();
+        if waited >= self.next_seconds {
+            eprintln!("{} after {waited} s: {obstacle}", self.what);
+            self.next_seconds = waited + PROGRESS_EVERY;
+        }
+    }
+
+    /// Returns the error of a wait whose `seconds` are over.
+    pub fn timed_out(&self, seconds: u64, obstacle: &str) -> anyhow::Error {
+        TimedOut(format!("{} after {seconds} s: {obstacle}", self.what)).into()
+    }
+}
+
+/// Calls `look` until it returns a result or `seconds` are over.
 ///
 /// The warning about a call with an unknown outcome appears only if the wait fails, because the
 /// user has nothing to decide before.
@@ -141,8 +168,7 @@ pub async fn wait_for<T, F>(seconds: u64, what: &str, mut look: impl FnMut() -> 
 where
     F: Future<Output = Result<Result<T, String>>>,
 {
-    let begin = tokio::time::Instant::now();
-    let mut said = 0;
+    let mut progress = Progress::new(what.into());
     let mut warning: &str = "";
     loop {
         let last = match look().await {
@@ -159,49 +185,13 @@ where
             warning = OUTCOME_WARNING;
         }
         let last: String = last.replace(OUTCOME_WARNING, "");
-        let waited = begin.elapsed().as_secs();
-        if waited >= seconds {
-            return Err(TimedOut(format!("{what} after {seconds} s: {last}{warning}")).into());
+        if progress.began.elapsed().as_secs() >= seconds {
+            return Err(progress.timed_out(seconds, &format!("{last}{warning}")));
         }
-        let next = if said == 0 { PROGRESS_FIRST } else { said + PROGRESS_EVERY };
-        if waited >= next {
-            eprintln!("{what} after {waited} s: {last}");
-            said = waited;
-        }
+        progress.note(&last);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
-
-/// Beginnings of the names of the methods that only read.
-const READING: [&str; 6] = ["get_", "list_", "explain_", "plan_", "watch_", "tail_"];
-
-/// Makes a call. The error of a call that changes something says if its outcome is unknown.
-pub async fn call_method<T, F>(
-    client: &Client,
-    method: &str,
-    call: impl FnMut(Link) -> F,
-) -> Result<T, Status>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    if READING.iter().any(|prefix| method.starts_with(prefix)) {
-        client.call(call).await
-    } else {
-        client.change(call).await
-    }
-}
-
-/// Calls a method of a service. Each attempt takes a copy of `request`, because the client repeats
-/// the call at the next node when a node does not answer.
-macro_rules! call {
-    ($client:expr, $service:ident::$method:ident, $request:ident) => {
-        $crate::client::call_method(&$client, stringify!($method), |channel| {
-            let request = $request.clone();
-            async move { $service::new(channel).$method(request).await }
-        })
-    };
-}
-pub(crate) use call;
 
 #[cfg(test)]
 mod tests {

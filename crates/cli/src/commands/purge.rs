@@ -1,7 +1,10 @@
 //! The command `fleet delete --purge`, and the report on the remains of a deleted fleet.
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{Purge, Verdict, follow_purge},
+};
 use fleet_proto::v1::{
     DeleteFleetResponse, PurgeFleetRequest, PurgeFleetResponse,
     fleet_service_client::FleetServiceClient,
@@ -9,9 +12,9 @@ use fleet_proto::v1::{
 
 use crate::{
     args::{Format, Global},
-    client::{call, request_id, wait_for},
+    client::{Progress, call, request_id},
     exit::TimedOut,
-    output::{number_of, print},
+    output::print,
 };
 
 /// Names the grants and secrets that outlive a deleted fleet, with the commands that end them.
@@ -27,18 +30,6 @@ pub fn name_remains(fleet: &str, remains: &DeleteFleetResponse) {
             "a new fleet {fleet} would inherit them; `fleet-cluster fleet delete {fleet} --purge` \
              ends them, and erases HOMEs, logs and tasks"
         );
-    }
-}
-
-/// Returns the work that the command waits for; none if only nodes that are down are left.
-fn awaited(progress: &PurgeFleetResponse) -> Option<String> {
-    if progress.stopping_agents > 0 {
-        let agents: String = number_of(progress.stopping_agents as usize, "agent");
-        Some(format!("{agents} must still stop, see `fleet-cluster status`"))
-    } else if !progress.erasing_nodes.is_empty() {
-        Some(format!("{} must still erase files", progress.erasing_nodes.join(", ")))
-    } else {
-        (!progress.done && progress.down_nodes.is_empty()).then(|| "records are left".into())
     }
 }
 
@@ -79,7 +70,6 @@ pub async fn run(
     agents: usize,
     timeout: u64,
 ) -> Result<()> {
-    // The same request id makes each further call a question about the first call.
     let request: PurgeFleetRequest = PurgeFleetRequest {
         name: format!("fleets/{fleet}"),
         agents: u32::try_from(agents).unwrap_or(u32::MAX),
@@ -88,14 +78,16 @@ pub async fn run(
     let PurgeFleetResponse { grant_ids, secret_ids, .. } =
         call!(client, FleetServiceClient::purge_fleet, request).await?;
     eprintln!("purging fleet {fleet}; the cluster goes on if you interrupt this command");
-    let look = || async {
-        let now: PurgeFleetResponse =
-            call!(client, FleetServiceClient::purge_fleet, request).await?;
-        Ok(awaited(&now).map_or(Ok(now), Err))
-    };
-    let last: PurgeFleetResponse =
-        wait_for(timeout, &format!("the cluster still purges fleet {fleet}"), look).await?;
-    let result: PurgeFleetResponse = PurgeFleetResponse { grant_ids, secret_ids, ..last };
+    let mut progress = Progress::new(format!("the cluster still purges fleet {fleet}"));
+    let last =
+        follow_purge(client, Purge::Fleet(request), timeout, |it| progress.note(&it.message));
+    let last = last.await?;
+    let is_done = last.verdict() == Verdict::Done;
+    let result = PurgeFleetResponse { grant_ids, secret_ids, ..last.purge.unwrap_or_default() };
+    let has_work = result.stopping_agents > 0 || !result.erasing_nodes.is_empty();
+    if !is_done && (has_work || result.down_nodes.is_empty()) {
+        return Err(progress.timed_out(timeout, &last.message));
+    }
     report(fleet, &result);
     if matches!(global.output, Format::Json | Format::Yaml) {
         print(global.output, "PurgeFleetResponse", &result, |_| String::new())?;

@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{Client, wait::Goal};
 use fleet_proto::v1::{
-    DeleteAgentRequest, StartAgentRequest, StopAgentRequest, agent::State,
+    DeleteAgentRequest, StartAgentRequest, StopAgentRequest,
     agent_service_client::AgentServiceClient,
 };
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{
     ready::{self, wait_ready},
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     args::Wait,
-    client::{call, request_id, wait_for},
+    client::{call, request_id},
     commands::task::warn_of_interruption,
     lookup::{get_agent, parse_agent},
 };
@@ -59,29 +59,6 @@ pub async fn ask(client: &Client, name: &str, change: Change) -> Result<(), Stat
     }
 }
 
-/// Waits until an agent has stopped or, if it was `deleted`, until the cluster has removed it.
-pub async fn wait_ended(
-    client: &Client,
-    name: &str,
-    agent: &str,
-    wait: Wait,
-    deleted: bool,
-) -> Result<()> {
-    let look = || async {
-        let now = match get_agent(client, name).await {
-            Ok(answer) => answer.agent.unwrap_or_default(),
-            Err(status) if deleted && status.code() == Code::NotFound => return Ok(Ok(())),
-            Err(status) => return Err(status.into()),
-        };
-        if !deleted && now.state() == State::Stopped {
-            return Ok(Ok(()));
-        }
-        Ok(Err(ready::now(&now)))
-    };
-    let goal = if deleted { "gone" } else { "stopped" };
-    wait_for(wait.timeout, &format!("agent {agent} is not {goal}"), look).await
-}
-
 /// Returns the number of an agent's stored webhooks. The command itself reports every error.
 async fn queued_webhooks(client: &Client, name: &str) -> Option<u32> {
     const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
@@ -116,11 +93,13 @@ async fn one(client: &Client, agent: &str, change: Change, wait: Wait) -> Result
             Ok(format!("agent {agent} runs on {node}"))
         }
         Change::Stop => {
-            wait_ended(client, &name, agent, wait, false).await?;
+            ready::follow(client, ready::request(&name, Goal::Stopped, wait)?, "is not stopped")
+                .await?;
             Ok(format!("agent {agent} is stopped"))
         }
         Change::Delete => {
-            wait_ended(client, &name, agent, wait, true).await?;
+            ready::follow(client, ready::request(&name, Goal::Deleted, wait)?, "is not gone")
+                .await?;
             Ok(format!("agent {agent} deleted; its HOME stays on disk"))
         }
     }

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{Goal, duration},
+};
+use fleet_manifest::words::placement::home_left_behind;
 use fleet_proto::node_report::{LOW_DISK, low_disk_warning};
 use fleet_proto::v1::{
     self, AgentSpec, CreateAgentRequest, agent::DesiredState,
@@ -14,9 +18,7 @@ use fleet_types::AgentClass;
 
 use super::{
     definition::{Definition, named_secrets},
-    ready::wait_proved,
-    table,
-    trial::Proof,
+    ready, table,
 };
 use crate::{
     args::{Global, Wait, seconds},
@@ -82,14 +84,6 @@ fn rehearsal(agent: &v1::Agent) -> String {
     }
 }
 
-/// Returns the node that has the HOME of an earlier agent of the same name, if a new agent was
-/// placed on another node.
-pub fn home_left_behind(agent: &v1::Agent) -> Option<&str> {
-    let home = agent.former_placement.as_ref().filter(|home| home.generation == 0)?;
-    let node = &agent.placement.as_ref()?.node;
-    (home.node != *node).then_some(home.node_display_name.as_str())
-}
-
 /// Returns a warning if the agent's node is short of disk. A failed call gives none, because the
 /// agent is created already.
 async fn disk_warning(client: &Client, agent: Option<&v1::Agent>) -> Option<String> {
@@ -109,8 +103,9 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     let class = fleet_proto::convert::api::class(args.class).into();
     let mut spec = AgentSpec { runtime: args.runtime, class, ..AgentSpec::default() };
     args.definition.write(&mut spec, &mut Mask::default())?;
-    let proof = Proof::stated(args.trial)?;
-    crate::commands::models::check_known_for_agent(client, &spec).await?;
+    let mut proof = ready::request(&name, Goal::Ready, args.wait)?;
+    proof.trial = args.trial.and_then(duration);
+    fleet_manifest::older_leader::check(client, &[], &[&spec]).await?;
     let secrets = named_secrets(&spec);
     let desired = if args.stopped { DesiredState::Stopped } else { DesiredState::Running };
     let agent =
@@ -127,7 +122,7 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     warn(disk_warning(client, answer.agent.as_deref()).await.as_slice());
     name_missing(client, id.fleet.as_str(), &secrets).await?;
     if !args.wait.no_wait && !args.stopped && !args.dry_run {
-        answer.agent = Some(Box::new(wait_proved(client, &name, args.wait, proof).await?));
+        answer.agent = Some(Box::new(ready::reach(client, proof, "is not ready").await?));
     }
     let shown: Vec<_> = answer.agent.as_deref().cloned().into_iter().collect();
     print(global.output, "CreateAgentResponse", &answer, |wide| match &shown[..] {

@@ -1,10 +1,13 @@
 //! The command `agent delete`, and its option `--purge`.
 
-use std::{cell::Cell, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{Purge, Verdict, follow_purge},
+};
 use fleet_proto::v1::{PurgeHomeRequest, home_service_client::HomeServiceClient};
 use tonic::Code;
 
@@ -14,7 +17,7 @@ use super::{
 };
 use crate::{
     args::Wait,
-    client::{call, request_id, wait_for},
+    client::{Progress, call, request_id},
     exit::{NOT_FOUND, Refused},
     lookup::{get_agent, parse_agent},
 };
@@ -36,20 +39,21 @@ pub struct Delete {
 /// Purges one agent and returns the result as a sentence.
 async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
     let (_, name) = parse_agent(agent)?;
-    let was_unknown = Cell::new(false);
     let is_deleted =
         get_agent(client, &name).await.is_err_and(|error| error.code() == Code::NotFound);
-    // The same request id makes each further call a question about the first one.
     let request = PurgeHomeRequest { name, request_id: request_id() };
-    let look = || async {
-        let now = call!(client, HomeServiceClient::purge_home, request).await?;
-        was_unknown.set(was_unknown.get() || now.was_unknown);
-        Ok(match now.erasing_nodes.join(", ") {
-            nodes if nodes.is_empty() || wait.no_wait => Ok(now),
-            nodes => Err(format!("{nodes} must still erase its files")),
-        })
-    };
-    let now = wait_for(wait.timeout, &format!("agent {agent} is not purged"), look).await?;
+    let mut now = call!(client, HomeServiceClient::purge_home, request).await?;
+    if !wait.no_wait && !now.erasing_nodes.is_empty() {
+        let mut progress = Progress::new(format!("agent {agent} is not purged"));
+        let purge = Purge::Home(request);
+        let last =
+            follow_purge(client, purge, wait.timeout, |it| progress.note(&it.message)).await?;
+        if last.verdict() != Verdict::Done {
+            return Err(progress.timed_out(wait.timeout, &last.message));
+        }
+        now.erasing_nodes.clear();
+        now.down_nodes = last.purge.unwrap_or_default().down_nodes;
+    }
     let erased = match (now.erasing_nodes.is_empty(), now.down_nodes.join(", ")) {
         (false, _) => "the nodes will erase its HOME, copies and earlier states".to_owned(),
         (true, down) if down.is_empty() => {
@@ -72,7 +76,7 @@ async fn purge(client: &Client, agent: &str, wait: Wait) -> Result<String> {
             location => format!(". If it existed, earlier backups at {location} may hold its HOME"),
         };
         // A mistyped name must not look like a purged agent.
-        if was_unknown.get() {
+        if now.was_unknown {
             let text = format!(
                 "there is no agent {agent}, and the cluster remembers no HOME of that name: check \
                  the name, unless you have purged it before; {erased}{backups}"

@@ -2,7 +2,10 @@
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{Goal, duration},
+};
 use fleet_proto::v1::{
     self, ChangeEffect, UpdateAgentRequest, agent::DesiredState,
     change_service_client::ChangeServiceClient,
@@ -11,8 +14,7 @@ use prost_types::FieldMask;
 
 use super::{
     definition::{Definition, named_secrets},
-    ready::wait_proved,
-    trial::Proof,
+    ready,
 };
 use crate::{
     args::{Global, Wait},
@@ -87,6 +89,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     mask.require_some()?;
     let (name, etag) = (agent.name, agent.etag);
     Ok(UpdateAgentRequest {
+        api_version: fleet_proto::later_fields::API_VERSION,
         agent: Some(v1::Agent { name, etag, spec: Some(spec), ..v1::Agent::default() }),
         update_mask: Some(FieldMask { paths: mask.paths("spec.") }),
         request_id: request_id(),
@@ -118,7 +121,11 @@ async fn wait_changed(
     match now.desired_state() {
         DesiredState::Stopped => Ok(now),
         // The change has tried the agent already.
-        _ => wait_proved(client, &name, wait, Proof::Ready).await,
+        _ => {
+            let mut request = ready::request(&name, Goal::Ready, wait)?;
+            request.trial = duration(0);
+            ready::reach(client, request, "is not ready").await
+        }
     }
 }
 
@@ -144,7 +151,7 @@ pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     let request = request(args, v1::Agent { name, ..now })?;
     let spec = request.agent.clone().and_then(|agent| agent.spec).unwrap_or_default();
-    crate::commands::models::check_known_for_agent(client, &spec).await?;
+    fleet_manifest::older_leader::check(client, &[], &[&spec]).await?;
     let mut answer = call!(client, ChangeServiceClient::update_agent, request).await?;
     name_missing(client, id.fleet.as_str(), &named_secrets(&spec)).await?;
     let effect: ChangeEffect = answer.effect.clone().unwrap_or_default();

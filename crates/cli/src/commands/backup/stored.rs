@@ -4,14 +4,15 @@ use anyhow::{Result, ensure};
 use fleet_client::Client;
 use fleet_proto::v1::{
     Backup, BackupSoundness, DeleteBackupsRequest, ListBackupsRequest, ListBackupsResponse,
-    RestoreHomeFromBackupRequest, backup_service_client::BackupServiceClient,
+    ReplaceHomeRequest, RestoreHomeFromBackupRequest, backup_service_client::BackupServiceClient,
+    home_service_client::HomeServiceClient,
 };
 
 use super::target::{TARGET_MAX, ask, attempt, report};
 use crate::{
     args::{Global, Wait},
     client::{call, request_id},
-    commands::agent::{await_copy, follow_accepted, replace_home},
+    commands::agent::replace::{check_placed, replace},
     lookup::{get_agent, parse_agent},
     output::{age, columns, number_of, print},
 };
@@ -102,21 +103,21 @@ pub async fn restore(client: &Client, agent: &str, id: Option<String>, wait: Wai
     let found = call!(patient, BackupServiceClient::restore_home_from_backup, check).await?;
     let old = age(found.home_time.as_ref());
     let new = format!("its HOME of {old} ago, from backup {}", found.backup_id);
-    let download = async {
+    let download = async |is_carried| {
         eprintln!("downloading the HOME");
         let backup_id = found.backup_id;
+        if is_carried {
+            let request_id = request_id();
+            let begin = ReplaceHomeRequest { name, backup_id, request_id, ..Default::default() };
+            call!(patient, HomeServiceClient::replace_home, begin).await?;
+            return Ok((new, None));
+        }
         let request = RestoreHomeFromBackupRequest { name, backup_id, validate_only: false };
         let mut client = BackupServiceClient::new(client.channel()?);
         Ok((new, client.restore_home_from_backup(request).await?.into_inner().replaced))
     };
     if !before.waits_for_home {
-        return replace_home(client, agent, wait, download).await;
+        check_placed(client, &before.name).await?;
     }
-    let (new, _) = download.await?;
-    eprintln!("agent {agent} has {new}");
-    follow_accepted(client, &before, wait).await?;
-    match get_agent(client, &before.name).await?.agent.and_then(|it| it.placement) {
-        Some(place) => await_copy(client, &before.name, &place, wait).await,
-        None => Ok(()),
-    }
+    replace(client, &before.name, wait, download).await
 }

@@ -4,20 +4,23 @@ use std::{fmt, io, time::Duration};
 
 use anyhow::Result;
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    wait::{self, Verdict, Wait, duration},
+};
 use fleet_proto::v1::{
-    Change, GetChangeRequest, GetChangeResponse, change::State,
-    change_service_client::ChangeServiceClient,
+    Change, GetChangeRequest, GetChangeResponse, WaitForChangeRequest, WatchWaitResponse,
+    change::State, change_service_client::ChangeServiceClient,
 };
 use fleet_types::limits::TRIAL_SECONDS_MAX;
 use futures::{StreamExt, stream};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::words::{name, progress, still_failing, stopped, what};
 use crate::{
     args::seconds,
     client::call,
-    commands::agent::awaited::maybe_put_back,
+    commands::agent::awaited::wait_put_back,
     exit::{INTERRUPTED, Refused, TimedOut, code_of, describe},
     lookup::list_agents,
     output::{last, some_of},
@@ -92,14 +95,12 @@ impl fmt::Display for Followed {
     }
 }
 
-/// Pause between two polls of a change.
-const POLL: Duration = Duration::from_millis(300);
 /// Shortest pause between two messages about the progress of a change.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Time after which a command repeats the progress, because a silent command looks as if it hung.
 const SILENCE: Duration = Duration::from_secs(30);
 /// Longest wait for an agent that was put back.
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_SECONDS_MAX: u64 = 60;
 /// Most fleets that a command follows at the same time.
 const AT_ONCE: usize = 16;
 
@@ -129,9 +130,7 @@ async fn not_recovered(client: &Client, change: &Change) -> String {
     let Ok(listed) = list_agents(client, Some(last(&change.fleet))).await else {
         return String::new();
     };
-    let recovered =
-        async { maybe_put_back(&listed.agents, change.number)?.wait(client, RECOVERY_MAX).await };
-    match recovered.await {
+    match wait_put_back(client, &listed.agents, change.number, RECOVERY_SECONDS_MAX).await {
         Ok(()) => String::new(),
         Err(error) => format!("\n{}", still_failing(change, &error)),
     }
@@ -139,48 +138,50 @@ async fn not_recovered(client: &Client, change: &Change) -> String {
 
 /// Waits for one change, and prints the progress.
 async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<()> {
-    let begin = Instant::now();
-    let (mut said, mut told) = (String::new(), begin);
-    loop {
-        let answer = get(client, followed).await.map_err(|error| {
-            let goes_on = goes_on(std::slice::from_ref(followed));
-            let text =
-                format!("{}\nthe cluster had accepted the change; {goes_on}", describe(&error));
-            Refused { text, exit: code_of(&error) }
-        });
-        // A fleet without agents may have no change.
-        let Some(change) = answer?.change else { return Ok(()) };
-        let (named, now) = (name(&change), progress(&change));
-        match change.state() {
-            State::Done => {
-                if said != now {
-                    eprintln!("{named}: {now}");
-                }
-                return Ok(());
-            }
-            State::Stopped => {
-                let text = stopped(&change) + &not_recovered(client, &change).await;
-                return Err(Refused { text, exit: 1 }.into());
-            }
-            State::Replaced | State::Undone => {
-                let text = format!("{named} did not reach its end: {}", change.message);
-                return Err(Refused { text, exit: 1 }.into());
-            }
-            State::Running | State::Unspecified => {}
-        }
+    let mut said = String::new();
+    let mut told = Instant::now();
+    let note = |response: &WatchWaitResponse| {
+        let Some(change) = &response.change else { return };
+        let now = progress(change);
         let is_news = said != now && (said.is_empty() || told.elapsed() >= PAUSE);
         if is_news || told.elapsed() >= SILENCE {
-            let why = if is_news { String::new() } else { waits_for(&change) };
-            eprintln!("{named}: {now}{why}");
-            (said, told) = (now.clone(), Instant::now());
+            let why = if is_news { String::new() } else { waits_for(change) };
+            eprintln!("{}: {now}{why}", name(change));
+            said = now;
+            told = Instant::now();
         }
-        if begin.elapsed() >= timeout {
-            let (why, goes_on) = (waits_for(&change), goes_on(std::slice::from_ref(followed)));
-            let text = format!("{now} after {} s{why}; {goes_on}", timeout.as_secs());
-            return Err(TimedOut(text).into());
+    };
+    let request = WaitForChangeRequest {
+        fleet: format!("fleets/{}", followed.fleet),
+        number: followed.number,
+        timeout: duration(timeout.as_secs()),
+    };
+    let goes_on = goes_on(std::slice::from_ref(followed));
+    let last = wait::follow(client, Wait::Change(request), note).await.map_err(|status| {
+        let error = status.into();
+        let text = format!("{}\nthe cluster had accepted the change; {goes_on}", describe(&error));
+        Refused { text, exit: code_of(&error) }
+    })?;
+    // A fleet without agents may have no change.
+    let Some(change) = &last.change else { return Ok(()) };
+    let now = progress(change);
+    let text = match last.verdict() {
+        Verdict::Done => {
+            if said != now {
+                eprintln!("{}: {now}", name(change));
+            }
+            return Ok(());
         }
-        sleep(POLL).await;
-    }
+        Verdict::Failed if change.state() == State::Stopped => {
+            stopped(change) + &not_recovered(client, change).await
+        }
+        Verdict::Failed => format!("{} did not reach its end: {}", name(change), change.message),
+        _ => {
+            let text = format!("{now} after {} s{}", timeout.as_secs(), waits_for(change));
+            return Err(TimedOut(format!("{text}; {goes_on}")).into());
+        }
+    };
+    Err(Refused { text, exit: 1 }.into())
 }
 
 fn waits_for(change: &Change) -> String {

@@ -3,18 +3,18 @@
 //! The leader gives agents their new definitions one after the other. Commands only state the
 //! definitions, and then watch.
 
-pub mod effect;
 #[cfg(test)]
 mod flow_tests;
 pub mod follow;
 mod mask;
 pub mod words;
 
-use std::{process::ExitCode, time::Duration};
+use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
+pub use fleet_manifest::words::effect;
 use fleet_proto::v1::{
     GetChangeResponse, ListChangesRequest, ResumeChangeRequest, StopChangeRequest,
     UndoChangeRequest, change::State, change_service_client::ChangeServiceClient,
@@ -25,7 +25,7 @@ pub use mask::{Mask, forget_ignored_environment};
 use crate::{
     args::{Format, Global},
     client::{call, client, request_id},
-    commands::agent::awaited::maybe_put_back,
+    commands::agent::awaited::wait_put_back,
     exit::{Refused, code_of},
     lookup::list_agents,
     output::{print, short},
@@ -190,8 +190,7 @@ async fn undo(
     until_done(client, &begun, follow).await?;
     // The undo has nothing to give an agent that was put back, and so does not try that agent.
     let Some(undone) = &answer.undone else { return Ok(()) };
-    let put_back = maybe_put_back(&before, undone.number)?;
-    put_back.wait(client, Duration::from_secs(follow.timeout)).await.map_err(|error| {
+    wait_put_back(client, &before, undone.number, follow.timeout).await.map_err(|error| {
         let (name, why) = (words::name(undone), words::still_failing(undone, &error));
         Refused { text: format!("{name} is taken back.\n{why}"), exit: code_of(&error) }.into()
     })

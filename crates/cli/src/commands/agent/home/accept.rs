@@ -1,7 +1,7 @@
 //! The command `agent home accept`.
 
 use anyhow::{Result, bail};
-use fleet_client::Client;
+use fleet_client::{Client, wait::Goal};
 use fleet_proto::v1::{
     AcceptHomeRequest, Agent, agent::DesiredState, home_service_client::HomeServiceClient,
 };
@@ -9,7 +9,7 @@ use fleet_proto::v1::{
 use super::newest;
 use crate::{
     args::Wait,
-    client::{call, request_id, wait_for},
+    client::{call, request_id},
     commands::agent::ready::{self, wait_ready},
     lookup::{display_agent, get_agent, list_agents, node_name, parse_agent},
     output::passed,
@@ -44,7 +44,7 @@ async fn accept(client: &Client, now: &Agent) -> Result<()> {
 }
 
 /// Waits until an accepted agent runs, or until a stopped one has a node.
-pub async fn follow(client: &Client, now: &Agent, wait: Wait) -> Result<()> {
+async fn follow(client: &Client, now: &Agent, wait: Wait) -> Result<()> {
     let agent = display_agent(&now.name);
     if wait.no_wait {
         return Ok(());
@@ -54,11 +54,9 @@ pub async fn follow(client: &Client, now: &Agent, wait: Wait) -> Result<()> {
         eprintln!("agent {agent} runs on {}", now.placement.unwrap_or_default().node_display_name);
         return Ok(());
     }
-    let look = || async {
-        let now = get_agent(client, &now.name).await?.agent.unwrap_or_default();
-        Ok(now.placement.clone().ok_or_else(|| ready::now(&now)))
-    };
-    let placement = wait_for(wait.timeout, &format!("agent {agent} has no node"), look).await?;
+    let placed = ready::request(&now.name, Goal::Placed, wait)?;
+    let placement =
+        ready::reach(client, placed, "has no node").await?.placement.unwrap_or_default();
     eprintln!("agent {agent} is on {}, and stays stopped", placement.node_display_name);
     Ok(())
 }

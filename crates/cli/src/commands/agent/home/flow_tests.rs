@@ -1,4 +1,4 @@
-//! Calls the commands that replace, write and read a HOME, with a server that plays the cluster.
+//! Calls the commands that replace, write and read a HOME, with a server that plays release 0.4.0.
 
 use std::{
     fs,
@@ -33,10 +33,9 @@ struct Cluster {
     calls: Arc<Mutex<Vec<String>>>,
     /// Set if the HOME cannot be replaced.
     is_disk_full: bool,
-    /// Set if the node dies after the replacement, before its keeper has the new HOME.
-    loses_node: bool,
 }
 
+type Upload = Streaming<UploadHomeRequest>;
 type Parts<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Cluster {
@@ -53,13 +52,10 @@ impl Cluster {
             true => (DesiredState::Stopped, State::Stopped),
             false => (DesiredState::Running, State::Ready),
         };
-        let has_moved = self.loses_node && self.calls().len() > 2;
-        let node = if has_moved { "nodes/2" } else { "nodes/1" }.into();
         Agent {
-            home_copies: vec![fleet_proto::v1::HomeCopy::default()],
             desired_state: desired.into(),
             state: state.into(),
-            placement: Some(Placement { node, ..Placement::default() }),
+            placement: Some(Placement::default()),
             ..Agent::default()
         }
     }
@@ -200,6 +196,8 @@ impl HomeService for Cluster {
         Ok(Response::new(ImportHomeResponse { entries: paths.len() as u64, replaced }))
     }
 
+    unused! { replace_home ReplaceHomeRequest ReplaceHomeResponse }
+    unused! { upload_home Upload UploadHomeResponse }
     unused! { accept_home AcceptHomeRequest AcceptHomeResponse }
     unused! { purge_home PurgeHomeRequest PurgeHomeResponse }
 }
@@ -241,11 +239,4 @@ async fn an_archive_arrives_in_one_piece() {
     let file = directory.path().join("a.tar");
     export::run(&client, "f/a", &file, false).await.unwrap();
     assert_eq!(fs::read(&file).unwrap(), b"abc");
-}
-
-#[tokio::test]
-async fn a_restore_fails_if_its_node_dies_before_the_copy() {
-    let client = Cluster { loses_node: true, ..Cluster::default() }.serve();
-    let error = restore::run(&client, "f/a", "hourly-5", None, WAIT).await.unwrap_err();
-    assert!(error.to_string().contains("may have its earlier HOME"), "{error}");
 }

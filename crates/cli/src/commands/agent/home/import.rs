@@ -9,9 +9,10 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    ImportHomeRequest, ImportHomeResponse, home_service_client::HomeServiceClient,
+    ImportHomeRequest, ImportHomeResponse, UploadHomeRequest,
+    home_service_client::HomeServiceClient,
 };
-use futures::{future::pending, stream};
+use futures::{StreamExt, future::pending, stream};
 use tar::Header;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -21,7 +22,7 @@ use tokio::{
 use super::{
     archive::{Part, Parts},
     directory::{Directory, is_directory},
-    replace::replace,
+    replace::{check_placed, replace},
 };
 use crate::{args::Wait, lookup::parse_agent};
 
@@ -119,10 +120,13 @@ impl Upload {
     }
 }
 
-/// Makes the archive that `pack` writes the HOME of the stopped agent with this resource name.
+/// Sends the archive that `pack` writes to an agent.
+///
+/// Begins a replacement if it `is_carried`, and otherwise replaces the HOME of the stopped agent.
 pub async fn upload(
     client: &Client,
-    name: String,
+    UploadHomeRequest { name, start, .. }: UploadHomeRequest,
+    is_carried: bool,
     pack: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
 ) -> Result<ImportHomeResponse> {
     let (channel, parts) = mpsc::channel(PARTS_WAITING);
@@ -135,8 +139,17 @@ pub async fn upload(
         }
     });
     let mut service = HomeServiceClient::new(client.channel()?);
+    let send = async {
+        if !is_carried {
+            return Ok(service.import_home(requests).await?.into_inner());
+        }
+        let parts =
+            requests.map(move |it| UploadHomeRequest { name: it.name, data: it.data, start });
+        let entries = service.upload_home(parts).await?.into_inner().entries;
+        Ok(ImportHomeResponse { entries, replaced: None })
+    };
     tokio::select! {
-        answer = service.import_home(requests) => Ok(answer?.into_inner()),
+        answer = send => answer,
         Ok(error) = failure => Err(error.into()),
     }
 }
@@ -148,17 +161,19 @@ pub async fn run(client: &Client, agent: &str, from: &Path, wait: Wait) -> Resul
     if let Source::Directory(directory) = &mut source {
         directory.keep_name(from, &crate::commands::runtimes::list(client).await?);
     }
-    let import = async {
-        let imported = upload(client, name, |to| source.pack(to)).await?;
+    check_placed(client, &name).await?;
+    let target = UploadHomeRequest { name: name.clone(), ..Default::default() };
+    let import = async |is_carried| {
+        let imported = upload(client, target, is_carried, |to| source.pack(to)).await?;
         let new = format!("a new HOME with {} files and directories", imported.entries);
         Ok((new, imported.replaced))
     };
-    replace(client, agent, wait, import).await
+    replace(client, &name, wait, import).await
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::{FutureExt, StreamExt};
+    use futures::FutureExt;
 
     use super::*;
 

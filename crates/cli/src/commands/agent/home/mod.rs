@@ -2,14 +2,13 @@
 
 mod accept;
 mod archive;
-mod copied;
 mod directory;
 mod export;
 mod files;
 #[cfg(test)]
 mod flow_tests;
 pub(super) mod import;
-mod replace;
+pub mod replace;
 mod restore;
 mod states;
 
@@ -20,9 +19,6 @@ use clap::Subcommand;
 use fleet_client::Client;
 use fleet_proto::v1::HomeCopy;
 
-pub use self::{
-    accept::follow as follow_accepted, copied::await_copy, replace::replace as replace_home,
-};
 use crate::{
     args::{Global, Wait},
     output::size,

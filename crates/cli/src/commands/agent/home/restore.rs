@@ -2,10 +2,21 @@
 
 use anyhow::Result;
 use fleet_client::Client;
-use fleet_proto::v1::{RestoreHomeRequest, home_service_client::HomeServiceClient};
+use fleet_proto::v1::{
+    ReplaceHomeRequest, RestoreHomeRequest, home_service_client::HomeServiceClient,
+};
 
-use super::{replace::replace, states};
-use crate::{args::Wait, lookup::parse_agent, output::age};
+use super::{
+    replace::{check_placed, replace},
+    states,
+};
+use crate::{
+    args::Wait,
+    client::{call, request_id},
+    commands::agent::interrupt::CALL_MAX,
+    lookup::parse_agent,
+    output::age,
+};
 
 /// Replaces the HOME of an agent by an earlier state.
 pub async fn run(
@@ -18,17 +29,26 @@ pub async fn run(
     let (_, name) = parse_agent(agent)?;
     let all = states::ask(client, &name).await?;
     let state = states::find(&all, typed, node)?;
-    let restore = async {
-        let (node, state_name) = (state.node.clone(), state.state.clone());
-        let request = RestoreHomeRequest { name, node, state: state_name };
+    check_placed(client, &name).await?;
+    let when = match &state.time {
+        Some(time) => format!("{} ago", age(Some(time))),
+        None => format!("generation {}", state.generation),
+    };
+    let new = format!("its HOME of {when}, {}/{}", state.node_display_name, state.state);
+    let restore = async |is_carried| {
+        let name = name.clone();
+        let node = state.node.clone();
+        let state = state.state.clone();
+        if is_carried {
+            let request_id = request_id();
+            let begin = ReplaceHomeRequest { name, node, state, request_id, ..Default::default() };
+            call!(client.with_attempt(CALL_MAX), HomeServiceClient::replace_home, begin).await?;
+            return Ok((new, None));
+        }
         // The files may take long to arrive from another node.
+        let request = RestoreHomeRequest { name, node, state };
         let answer = HomeServiceClient::new(client.channel()?).restore_home(request).await?;
-        let when = match &state.time {
-            Some(time) => format!("{} ago", age(Some(time))),
-            None => format!("generation {}", state.generation),
-        };
-        let new = format!("its HOME of {when}, {}/{}", state.node_display_name, state.state);
         Ok((new, answer.into_inner().replaced))
     };
-    replace(client, agent, wait, restore).await
+    replace(client, &name, wait, restore).await
 }

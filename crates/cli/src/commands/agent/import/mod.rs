@@ -11,13 +11,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Parser;
-use fleet_client::Client;
+use fleet_client::{Client, wait::Goal};
+use fleet_manifest::words::secrets::name_plain;
 use fleet_proto::{
     convert::api::home,
     v1::{
         Agent, AgentSpec, CreateAgentRequest, CreateFleetsAndAgentsRequest, Fleet,
-        GetImportRulesRequest, GetImportRulesResponse as Rules, Placement, PlanAgentsRequest,
-        PlannedFleet, agent::DesiredState, agent_service_client::AgentServiceClient,
+        GetImportRulesRequest, GetImportRulesResponse as Rules, PlanAgentsRequest, PlannedFleet,
+        UploadHomeRequest, agent::DesiredState, agent_service_client::AgentServiceClient,
         home_service_client::HomeServiceClient,
     },
 };
@@ -29,14 +30,17 @@ use self::{config::Moves, source::Source};
 use super::{
     change::{Change, ask},
     definition::Definition,
-    home::{await_copy, import::upload},
+    home::{
+        import::upload,
+        replace::{await_copy, await_installed, is_carried},
+    },
     ready::{self, wait_ready},
 };
 use crate::{
     args::{Global, Wait},
-    client::{call, request_id, wait_for},
-    commands::{change::Mask, plain_secret::name_plain, runtimes},
-    exit::{REFUSED, Refused},
+    client::{call, request_id},
+    commands::{change::Mask, runtimes},
+    exit::{REFUSED, Refused, describe},
     lookup::{find_fleet, get_agent, parse_agent},
     output::{masked, print_json, some_of},
 };
@@ -135,20 +139,18 @@ async fn create(
     Ok(())
 }
 
-/// Gives a new, stopped agent the files of the source. Returns their number and their place.
+/// Sends a new, stopped agent its files. Returns their number, and the answer of [`is_carried`].
 async fn fill(
     client: &Client,
-    name: &str,
+    target: UploadHomeRequest,
     source: Source,
     moves: Moves,
     wait: Wait,
-) -> Result<(u64, Placement)> {
-    let placed = || async {
-        let now = get_agent(client, name).await?.agent.unwrap_or_default();
-        Ok(now.placement.clone().ok_or_else(|| ready::now(&now)))
-    };
-    let place: Placement = wait_for(wait.timeout, "the agent has no node", placed).await?;
-    Ok((upload(client, name.into(), move |to| source.pack(to, &moves)).await?.entries, place))
+) -> Result<(u64, bool)> {
+    ready::follow(client, ready::request(&target.name, Goal::Placed, wait)?, "has no node").await?;
+    let is_carried = is_carried(client, &target.name).await?;
+    let sent = upload(client, target, is_carried, move |to| source.pack(to, &moves)).await?;
+    Ok((sent.entries, is_carried))
 }
 
 /// Carries out `agent import`.
@@ -177,7 +179,13 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     let new = Agent { spec: Some(spec), desired_state, ..Agent::default() };
     let runtimes: Vec<fleet_proto::v1::Runtime> = runtimes::list(client).await?;
     create(client, &id, new.clone(), args.allow_overcommit, dry_run).await?;
-    name_plain(&runtimes, id.fleet.as_str(), "", [(id.agent.as_str(), &new)].into_iter());
+    name_plain(
+        &crate::output::note,
+        &runtimes,
+        id.fleet.as_str(),
+        "",
+        [(id.agent.as_str(), &new)].into_iter(),
+    );
     let key_files = source.key_files();
     if !key_files.is_empty() {
         eprintln!("plain keys stay in the HOME and in its copies: {}", some_of(&key_files));
@@ -188,23 +196,24 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
             format!("{agent} would be created with:{shown}")
         });
     }
-    let again = || {
-        format!(
-            "agent {agent} lacks its files: `fleet-cluster agent delete {agent}`, then import again"
-        )
-    };
-    let (entries, place) = match fill(client, &name, source, moves, wait).await {
+    let again = format!("`fleet-cluster agent delete {agent}`, then import again");
+    let target = UploadHomeRequest { name: name.clone(), data: Vec::new(), start: !args.stopped };
+    let (entries, is_carried) = match fill(client, target, source, moves, wait).await {
         Ok(filled) => filled,
-        Err(error) => bail!("{}\n{}", crate::exit::describe(&error), again()),
+        Err(error) => bail!("{}\nagent {agent} lacks its files: {again}", describe(&error)),
     };
+    if is_carried {
+        Box::pin(await_installed(client, &name, wait)).await?;
+    } else if !args.stopped {
+        ask(client, &name, Change::Start).await.context("starting the agent")?;
+    }
     eprintln!("agent {agent} is created, with {entries} files and directories");
     let mut result =
         format!("agent {agent} is stopped; `fleet-cluster agent start {agent}` starts it");
     if !args.stopped {
-        ask(client, &name, Change::Start).await.context("starting the agent")?;
         result = format!("agent {agent} will start");
     }
-    await_copy(client, &name, &place, wait).await?;
+    Box::pin(await_copy(client, &name, wait, is_carried)).await?;
     if !args.stopped && !wait.no_wait {
         let node = wait_ready(client, &name, wait).await?.placement.unwrap_or_default();
         result = format!("agent {agent} runs on {}", node.node_display_name);
