@@ -10,20 +10,32 @@ use crate::{error::Fault, node::Entry};
 const TEXT_BYTES: usize = 64;
 
 /// Counts values, so that a small file cannot produce a huge tree.
-#[derive(Default)]
 pub(crate) struct Budget {
     /// Number of values read so far.
     pub values: usize,
     /// Number of values that uses of anchors have produced so far.
     shared: usize,
+    /// Most values of the text.
+    pub values_max: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(VALUES_MAX)
+    }
 }
 
 impl Budget {
+    pub fn new(values_max: usize) -> Self {
+        Self { values: 0, shared: 0, values_max }
+    }
+
     /// Adds `values` to the count.
     pub fn take(&mut self, values: usize, line: usize) -> Result<(), Fault> {
         self.values = self.values.saturating_add(values);
-        if self.values > VALUES_MAX {
-            let why = format!("the file has more than {VALUES_MAX} values: use several files");
+        let most = self.values_max;
+        if self.values > most {
+            let why = format!("the file has more than {most} values: use several files");
             return Err(Fault::new(why).at_line(line));
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Reads JSON, also with the extensions that people use: comments, trailing commas and JSON5.
 
+use fleet_types::limits::VALUES_MAX;
 use jsonc_parser::{
     CollectOptions, ParseOptions, ast, common::Ranged, errors::ParseError, parse_to_ast,
 };
@@ -101,6 +102,18 @@ fn syntax(error: &ParseError) -> Fault {
 /// # Errors
 /// When the text is not of this dialect, or empty.
 pub fn document(text: &Text, dialect: Dialect) -> Result<Document, TextError> {
+    document_within(text, dialect, VALUES_MAX)
+}
+
+/// Reads a text that may have `values_max` values.
+///
+/// # Errors
+/// As [`document`].
+pub fn document_within(
+    text: &Text,
+    dialect: Dialect,
+    values_max: usize,
+) -> Result<Document, TextError> {
     let json5 = dialect == Dialect::Json5;
     let options = ParseOptions {
         allow_comments: true,
@@ -119,7 +132,7 @@ pub fn document(text: &Text, dialect: Dialect) -> Result<Document, TextError> {
     let parsed = parse_to_ast(&text.text, &CollectOptions::default(), &options);
     let value = parsed.map_err(|error| syntax(&error).of(name))?.value;
     let value = value.ok_or_else(|| TextError::Empty { name: name.clone() })?;
-    let mut builder = Builder { lines: Lines::new(&text.text), budget: Budget::default() };
+    let mut builder = Builder { lines: Lines::new(&text.text), budget: Budget::new(values_max) };
     let root = builder.node(value, 0).map_err(|fault| fault.of(name))?;
     Ok(Document { name: name.clone(), root })
 }

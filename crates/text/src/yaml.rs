@@ -5,6 +5,7 @@ use std::{
     collections::{HashMap, HashSet},
 };
 
+use fleet_types::limits::NESTING_MAX;
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 use serde_json::Value;
 
@@ -269,19 +270,31 @@ fn syntax(text: &str, error: &ScanError) -> Fault {
     Fault::new(format!("this is not YAML: {why}")).at_line(line)
 }
 
-/// Returns the anchors that aliases use, up to the first mistake in the syntax.
-fn used_anchors(text: &str) -> HashSet<usize> {
+/// Returns the anchors that aliases use, up to the first mistake in the syntax or the first limit.
+fn used_anchors(text: &str, values_max: usize) -> HashSet<usize> {
+    let mut used = HashSet::new();
     if !(text.contains('&') && text.contains('*')) {
-        return HashSet::new();
+        return used;
     }
-    let anchor = |(event, _): (Event<'_>, Span)| -> Option<usize> {
-        if let Event::Alias(anchor) = event { Some(anchor) } else { None }
-    };
-    Parser::new_from_str(text).map_while(Result::ok).filter_map(anchor).collect()
+    let mut depth = 0;
+    let mut values = 0;
+    for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
+        match event {
+            Event::Alias(anchor) => drop(used.insert(anchor)),
+            Event::Scalar(..) => values += 1,
+            Event::SequenceStart(..) | Event::MappingStart(..) => depth += 1,
+            Event::SequenceEnd | Event::MappingEnd => depth -= 1,
+            _ => {}
+        }
+        if depth > NESTING_MAX || values > values_max {
+            break;
+        }
+    }
+    used
 }
 
 fn build(text: &str, mut builder: Builder) -> Result<Vec<Node>, Fault> {
-    builder.used = used_anchors(text);
+    builder.used = used_anchors(text, builder.budget.values_max);
     let mut parser = Parser::new_from_str(text);
     while let Some(event) = parser.next_event() {
         let (event, span) = event.map_err(|error| syntax(text, &error))?;
@@ -297,6 +310,14 @@ fn build(text: &str, mut builder: Builder) -> Result<Vec<Node>, Fault> {
 /// When the text is not YAML, or empty.
 pub fn documents(text: &Text) -> Result<Vec<Document>, TextError> {
     read_with(text, Builder::default())
+}
+
+/// Reads all documents of a text that may have `values_max` values.
+///
+/// # Errors
+/// As [`documents`].
+pub fn documents_within(text: &Text, values_max: usize) -> Result<Vec<Document>, TextError> {
+    read_with(text, Builder { budget: Budget::new(values_max), ..Builder::default() })
 }
 
 /// Reads the documents of another program, for which `0.70` and `1.0e-05` are numbers.
