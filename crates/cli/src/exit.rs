@@ -6,6 +6,8 @@ use std::{
 };
 
 use fleet_client::JoinError;
+pub use fleet_client::is_unanswered;
+use fleet_manifest::{Refusal, apply::CHANGE_FAILED};
 use tonic::{Code, Status};
 
 use crate::{keys::message, own_node::join_error};
@@ -58,13 +60,6 @@ impl std::fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Returns whether no node answered, or the outcome is unknown. Repeating the call may help.
-pub fn is_unanswered(status: &Status) -> bool {
-    // tonic reports a call that exceeded the client's own deadline as `Cancelled`.
-    use Code::{Cancelled, DeadlineExceeded, Unavailable, Unknown};
-    matches!(status.code(), Cancelled | DeadlineExceeded | Unavailable | Unknown)
-}
-
 fn of_status(status: &Status) -> u8 {
     match status.code() {
         _ if is_unanswered(status) => 3,
@@ -97,6 +92,10 @@ pub fn code_of(error: &anyhow::Error) -> u8 {
     }
     if let Some(refused) = error.downcast_ref::<Refused>() {
         return refused.exit;
+    }
+    if let Some(refusal) = error.downcast_ref::<Refusal>() {
+        let has_failed = refusal.reason == CHANGE_FAILED;
+        return if has_failed { 1 } else { of_status(&Status::new(refusal.code, "")) };
     }
     if error.downcast_ref::<TimedOut>().is_some() {
         return 7;

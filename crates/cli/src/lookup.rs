@@ -4,23 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use fleet_client::Client;
+pub use fleet_client::lookup::{display_agent, find_fleet, get_fleet, list_secrets};
 use fleet_proto::v1::{
-    Fleet, GetAgentRequest, GetAgentResponse, GetClusterStatusRequest, GetClusterStatusResponse,
-    GetFleetRequest, GetFleetResponse, ListAgentsRequest, ListAgentsResponse, ListFleetsRequest,
-    ListFleetsResponse, ListNodesRequest, ListNodesResponse, ListSecretsRequest,
-    ListSecretsResponse, agent_service_client::AgentServiceClient,
+    GetAgentRequest, GetAgentResponse, GetClusterStatusRequest, GetClusterStatusResponse,
+    ListAgentsRequest, ListAgentsResponse, ListFleetsRequest, ListFleetsResponse, ListNodesRequest,
+    ListNodesResponse, agent_service_client::AgentServiceClient,
     cluster_service_client::ClusterServiceClient, fleet_service_client::FleetServiceClient,
-    node_service_client::NodeServiceClient, secret_service_client::SecretServiceClient,
+    node_service_client::NodeServiceClient,
 };
 use fleet_types::{AgentId, limits::MESSAGE_BYTES_MAX};
-use tonic::{Code, Status};
 
 use crate::client::call;
-
-/// Returns the short form of an agent's resource name: `demo/a1` for `fleets/demo/agents/a1`.
-pub fn display_agent(name: &str) -> String {
-    name.trim_start_matches("fleets/").replace("/agents/", "/")
-}
 
 /// Parses an agent's short name, like `demo/a1`. Returns the id and the resource name.
 ///
@@ -73,23 +67,6 @@ pub async fn list_labelled_agents(
     }
 }
 
-/// Returns one fleet.
-pub async fn get_fleet(client: &Client, name: &str) -> Result<GetFleetResponse, Status> {
-    let request = GetFleetRequest { name: format!("fleets/{name}") };
-    call!(client, FleetServiceClient::get_fleet, request).await
-}
-
-/// Returns the fleet of this name, or nothing if there is none.
-pub async fn find_fleet(client: &Client, name: &str) -> Result<Option<Fleet>, Status> {
-    match get_fleet(client, name).await {
-        Ok(found) => Ok(found.fleet),
-        // An invalid name counts as missing here. The dry run reports it later, together with all
-        // other faults of the manifest.
-        Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Ok(None),
-        Err(status) => Err(status),
-    }
-}
-
 /// Returns all fleets.
 pub async fn list_fleets(client: &Client) -> Result<ListFleetsResponse> {
     let mut all = ListFleetsResponse::default();
@@ -98,26 +75,6 @@ pub async fn list_fleets(client: &Client) -> Result<ListFleetsResponse> {
         let request = ListFleetsRequest { page_token, page_size: 0 };
         let page = call!(client, FleetServiceClient::list_fleets, request).await?;
         all.fleets.extend(page.fleets);
-        all.next_page_token = page.next_page_token;
-        if all.next_page_token.is_empty() {
-            return Ok(all);
-        }
-    }
-}
-
-/// Returns all secrets, or the secrets of one fleet, without their values. A secret that is only
-/// named has version 0.
-pub async fn list_secrets(
-    client: &Client,
-    fleet: Option<&str>,
-) -> Result<ListSecretsResponse, Status> {
-    let parent = format!("fleets/{}", fleet.unwrap_or("-"));
-    let mut all = ListSecretsResponse::default();
-    loop {
-        let (parent, page_token) = (parent.clone(), all.next_page_token.clone());
-        let request = ListSecretsRequest { parent, page_token, page_size: 0, show_missing: true };
-        let page = call!(client, SecretServiceClient::list_secrets, request).await?;
-        all.secrets.extend(page.secrets);
         all.next_page_token = page.next_page_token;
         if all.next_page_token.is_empty() {
             return Ok(all);

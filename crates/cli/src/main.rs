@@ -36,7 +36,6 @@ mod client;
 mod command_line;
 mod commands;
 mod exit;
-mod keys;
 mod lookup;
 #[cfg(test)]
 mod mock;
@@ -49,6 +48,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::CommandFactory;
 use command_line::{Args, Command};
+use fleet_manifest::keys;
 
 /// Version of this program with its commit, like `0.3.0+1a2b3c4`.
 const VERSION: &str = env!("FLEET_VERSION");
@@ -119,6 +119,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Change(_)
             | Command::Failover(_)
             | Command::Placement(_)
+            | Command::Compatibility(_)
             | Command::Rebalance(_)
             | Command::Events(_)
             | Command::Plan(_)
@@ -159,6 +160,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Change(command) => commands::change::run(&args.global, command).await,
         Command::Failover(command) => commands::failover::run(&args.global, command).await,
         Command::Placement(command) => commands::placement::run(&args.global, command).await,
+        Command::Compatibility(it) => commands::compatibility::run(&args.global, it).await,
         Command::Rebalance(command) => commands::rebalance::run(&args.global, command).await,
         Command::Events(command) => commands::events::run(&args.global, command).await,
         Command::Plan(manifest) => commands::manifest::plan::plan(&args.global, manifest).await,

@@ -17,6 +17,7 @@ mod node;
 mod scalar;
 mod source;
 pub mod toml;
+pub mod words;
 pub mod yaml;
 pub mod yaml_writer;
 

@@ -44,6 +44,23 @@ pub const MANIFEST_AGENTS_MAX: usize = 100_000;
 pub const MANIFEST_AGENTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of a manifest that a call sends or exports, in bytes. The limits of a call are
+/// lower than those of a command, because the leader holds the manifest in its own memory.
+pub const MANIFEST_CALL_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of keys and values in that manifest, with those that its anchors stand for.
+pub const MANIFEST_CALL_VALUES_MAX: usize = 250_000;
+/// Maximum size of the definitions of its agents, in bytes.
+pub const MANIFEST_CALL_AGENTS_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of its attached files, in bytes. A file counts once for each `from` that names it.
+pub const MANIFEST_CALL_FILES_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of its attached files.
+pub const MANIFEST_CALL_FILES_MAX: usize = 16_384;
+/// Maximum size of the existing fleets, agents and files that such a call reads, in bytes.
+pub const MANIFEST_CALL_READ_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of such calls that are open. Each MiB that a call holds counts as one more call.
+pub const MANIFEST_CALLS_MAX: usize = 192;
+/// The same for the grants of one fleet.
+pub const MANIFEST_CALLS_PER_FLEET_MAX: usize = 48;
 /// Maximum size of any other file that a user writes, in bytes: an agent's configuration with its
 /// comments, a node's settings, a runtime definition or a join token.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;

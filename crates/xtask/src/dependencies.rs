@@ -27,6 +27,17 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-home", &["fleet-types", "fleet-proto"]),
     ("fleet-client", &["fleet-types", "fleet-proto"]),
     ("fleet-mcp", &["fleet-types", "fleet-proto", "fleet-client"]),
+    (
+        "fleet-manifest",
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-text",
+            "fleet-runtime",
+            "fleet-client",
+        ],
+    ),
     ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
     (
         "fleet-definition",
@@ -85,6 +96,8 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-definition",
             "fleet-restic",
             "fleet-control",
+            "fleet-text",
+            "fleet-manifest",
         ],
     ),
     (
@@ -118,6 +131,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-runtime",
             "fleet-client",
             "fleet-mcp",
+            "fleet-manifest",
             "fleet-control",
             "fleet-server",
         ],

@@ -34,6 +34,22 @@ const ORDER: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "manifest",
+        &[
+            "keys",
+            "refusal",
+            "session",
+            "older_leader",
+            "runtimes",
+            "schedule",
+            "format",
+            "words",
+            "plan",
+            "apply",
+            "export",
+        ],
+    ),
+    (
         "host",
         &[
             "node",

@@ -1,10 +1,10 @@
 //! Manifests, `.env` files, and the configuration files that agents can edit.
 
-#[path = "../../../crates/cli/src/commands/manifest/documents.rs"]
+#[path = "../../../crates/manifest/src/format/documents.rs"]
 mod documents;
-#[path = "../../../crates/cli/src/commands/manifest/numbers.rs"]
+#[path = "../../../crates/manifest/src/format/numbers.rs"]
 mod numbers;
-#[path = "../../../crates/cli/src/commands/manifest/parts.rs"]
+#[path = "../../../crates/manifest/src/format/parts.rs"]
 mod parts;
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use fleet_text::{Content, Document, Node, Text, amount, dotenv, json, toml, yaml, yaml_writer};
 use fleet_types::{
     Money,
-    limits::{NESTING_MAX, SHARED_VALUES_MAX},
+    limits::{NESTING_MAX, SHARED_VALUES_MAX, VALUES_MAX},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,7 +26,7 @@ pub const CHECKS: &[Check] = &[
     variables_survive_quoting,
 ];
 
-/// Any level of a manifest, with one key of each type. The real types need the whole command line.
+/// Any level of a manifest, with one key of each type. The real types need a client of the API.
 #[derive(Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 struct Entry {
@@ -79,7 +79,7 @@ fn check_tree(root: Node) {
 
 fn manifest_survives_export(input: &Input) -> Option<()> {
     let text: Text = file(input.bytes.clone())?;
-    let documents: Vec<Document> = documents::read(&text).ok()?;
+    let documents: Vec<Document> = documents::read(&text, VALUES_MAX).ok()?;
     assert!(numbers::warnings(&text, &documents).len() <= 10);
     for document in documents {
         if let Ok(entry) = document.decode::<Entry>()

@@ -5,6 +5,10 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
+use fleet_manifest::{
+    older_leader,
+    words::{limits::name_new_routes, secrets::named_secrets},
+};
 use fleet_proto::v1::{
     self, CreateFleetRequest, RestartFleetRequest, UpdateFleetRequest,
     change_service_client::ChangeServiceClient, fleet_service_client::FleetServiceClient,
@@ -89,6 +93,12 @@ pub struct Definition {
     /// an agent for anything that the agent can do.
     #[arg(long = "caller", value_name = "FLEET", value_delimiter = ',')]
     callers: Vec<String>,
+    /// When an agent gets the message of a chat again: never, after-loss or default
+    ///
+    /// A repeat after a lost reply may run the turn a second time, with its tools. By default, only
+    /// chats over HTTP are repeated, unless `compatibility show` says that chats run once.
+    #[arg(long, value_name = "WHEN", value_parser = v1::ChatRepeats::from_word)]
+    chat_repeats: Option<v1::ChatRepeats>,
     /// Network of an agent that states none: all, internet or local [default: --max-network]
     #[arg(long, value_parser = bounds::fleet_network)]
     network: Option<i32>,
@@ -116,6 +126,7 @@ impl Definition {
         self.limits.write_fleet(fleet, mask);
         self.bounds.write(fleet, mask);
         mask.extend("prices", &mut fleet.prices, unique("--price", self.prices)?);
+        mask.set("chat_repeats", &mut fleet.chat_repeats, self.chat_repeats.map(Into::into));
         mask.add("callers", &mut fleet.callers, self.callers);
         // The cluster keeps the callers in this order.
         fleet.callers.sort();
@@ -282,14 +293,6 @@ pub enum Fleet {
     },
 }
 
-/// Returns the secrets that a fleet names for its agents and for its routes.
-pub(super) fn named_secrets(fleet: &v1::Fleet) -> Vec<String> {
-    let keys = fleet.models.values().flat_map(fleet_proto::convert::route_options::secrets_of);
-    // An invalid name may be a pasted key, which must not be printed.
-    let keys = keys.filter(|name| name.parse::<fleet_types::SecretName>().is_ok());
-    fleet.secrets.iter().chain(keys).cloned().collect()
-}
-
 fn table(fleets: &[v1::Fleet]) -> String {
     let rows = fleets.iter().map(|fleet| {
         let labels: Vec<_> = fleet.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
@@ -335,6 +338,7 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<v1::FleetBounds>)
         ("budget", Limits::of_fleet(fleet).line()),
         ("prices", budgets::prices(&fleet.prices)),
         ("callers", fleet.callers.join(", ")),
+        ("repeats", if fleet.chat_repeats == 0 { "" } else { fleet.chat_repeats().word() }.into()),
         // Only the names, because the values may be secrets.
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
         ("files", output::files(fleet.files.as_ref())),
@@ -368,8 +372,8 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     let (mut fleet, mut mask) = (before.clone(), Mask::default());
     args.remove(&mut fleet, &mut mask);
     args.definition.write(&mut fleet, &mut mask)?;
-    models::check_known_for_fleet(client, &fleet).await?;
-    models::name_new_routes(&name, &before, &fleet);
+    older_leader::check(client, &[&fleet], &[]).await?;
+    name_new_routes(&crate::output::note, &name, &before, &fleet);
     models::name_missing_providers(client, &fleet).await;
     if let Some(version) = &args.version {
         name_missing(client, &name, &named_secrets(&fleet)).await?;
@@ -387,6 +391,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
         != (&before.models, &before.prices, Limits::of_fleet(&before));
     let callers = (fleet.callers != before.callers).then(|| callers_in_words(&fleet, args.dry_run));
     let request = UpdateFleetRequest {
+        api_version: fleet_proto::later_fields::API_VERSION,
         fleet: Some(v1::Fleet { name: format!("fleets/{name}"), ..fleet }),
         update_mask: Some(FieldMask { paths: mask.paths("") }),
         request_id: request_id(),
@@ -450,7 +455,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         Fleet::Create { name, definition } => {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
-            models::check_known_for_fleet(&client, &fleet).await?;
+            older_leader::check(&client, &[&fleet], &[]).await?;
             models::name_missing_providers(&client, &fleet).await;
             name_missing(&client, &name, &named_secrets(&fleet)).await?;
             create(global, &client, name, fleet).await?;

@@ -2,34 +2,15 @@
 
 use std::time::Duration;
 
-use fleet_proto::v1::{AgentLoad, Node, SlowestLoss, agent_load::Rest, agent_spec::Idle};
+pub use fleet_manifest::format::choices::{idle, idle_name};
+use fleet_proto::v1::{AgentLoad, Node, agent_load::Rest};
+use fleet_text::words::time;
 use fleet_types::limits::WAKE_SECONDS_MAX;
 
-use crate::output::{columns, cores, number_of, size};
+use crate::output::{columns, cores, size};
 
 /// Time for which a call waits that may have to wake its agent. The node gives up a little earlier.
 pub const WAKE_WAIT: Duration = Duration::from_secs(WAKE_SECONDS_MAX + 10);
-
-/// Parses the treatment of an idle agent, and returns its number in the API.
-pub fn idle(text: &str) -> Result<i32, String> {
-    match text.trim().to_lowercase().as_str() {
-        "" | "default" => Ok(Idle::Unspecified.into()),
-        "stay" => Ok(Idle::Stay.into()),
-        "doze" => Ok(Idle::Doze.into()),
-        "sleep" => Ok(Idle::Sleep.into()),
-        _ => Err(format!("idle {text:?}: use stay, doze, sleep or default")),
-    }
-}
-
-/// Returns the name of a treatment; empty for the default of the runtime.
-pub fn idle_name(idle: Idle) -> &'static str {
-    match idle {
-        Idle::Unspecified => "",
-        Idle::Stay => "stay",
-        Idle::Doze => "doze",
-        Idle::Sleep => "sleep",
-    }
-}
 
 /// Returns the name of an agent's rest; empty for an agent that is awake and does not wait.
 pub fn rest_name(load: AgentLoad) -> &'static str {
@@ -38,14 +19,6 @@ pub fn rest_name(load: AgentLoad) -> &'static str {
         Rest::Unspecified => "",
         Rest::Dozing => "dozing",
         Rest::Asleep => "asleep",
-    }
-}
-
-fn time(seconds: u64) -> String {
-    match seconds {
-        ..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", seconds / 3_600),
     }
 }
 
@@ -118,14 +91,4 @@ pub fn has_rest(node: &Node) -> bool {
     node.memory
         .as_ref()
         .is_some_and(|it| it.agents_dozing + it.agents_asleep > 0 || it.swap_bytes > 0)
-}
-
-/// Says how long the starts after a loss would take.
-pub fn slowest_loss(loss: &SlowestLoss) -> String {
-    format!(
-        "if node {} were lost, its {} would be ready on other nodes after about {}",
-        loss.node_display_name,
-        number_of(loss.agents as usize, "agent"),
-        time(loss.ready_seconds)
-    )
 }

@@ -9,6 +9,7 @@ pub mod backup;
 pub mod bounds;
 pub mod budgets;
 pub mod change;
+pub mod compatibility;
 pub mod events;
 pub mod failover;
 pub mod fleet;
@@ -27,7 +28,6 @@ pub mod port;
 mod purge;
 pub mod rebalance;
 mod routes;
-pub mod runtimes;
 pub mod schedule;
 pub mod secret;
 mod secret_import;
@@ -44,6 +44,7 @@ pub mod web;
 use std::process::ExitCode;
 
 use anyhow::Result;
+pub use fleet_manifest::runtimes;
 
 /// Carries out `version`.
 pub fn version() -> Result<ExitCode> {

@@ -1,16 +1,17 @@
-//! Finds secrets that a configuration has in plain text, and moves them into the cluster's secrets.
+//! Moves secrets that a configuration has in plain text into the cluster's secrets.
 //!
 //! A runtime's definition names the keys that take a reference instead of the value.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
+use fleet_manifest::words::secrets::common_form;
 use fleet_proto::v1::{
     Agent, AgentSpec, Fleet, Runtime, SecretReferences, SetSecretRequest,
     UpdateFleetAndAgentsRequest, change_service_client::ChangeServiceClient,
     secret_service_client::SecretServiceClient,
 };
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::{
     args::Global,
@@ -27,12 +28,6 @@ use crate::{
     lookup::{get_agent, get_fleet, list_agents, list_secrets},
 };
 
-/// Length of the shortest value that counts as a secret, in bytes. A shorter one, such as `none`,
-/// stands for no secret.
-const VALUE_BYTES_MIN: usize = 8;
-/// Built-in runtimes without a configuration file, whose agents never see a reference.
-const WITHOUT_CONFIG: [&str; 2] = ["exec", "command"];
-
 /// Arguments of `secret move`.
 #[derive(Parser)]
 pub struct MoveSecret {
@@ -48,90 +43,6 @@ pub struct MoveSecret {
     /// Waiting for the agents.
     #[command(flatten)]
     follow: Follow,
-}
-
-/// Returns the form of references that the runtimes of all `agents` take; none if they have no
-/// common form. Without agents, the first runtime decides.
-fn common_form<'a>(runtimes: &'a [Runtime], agents: &[&Agent]) -> Option<&'a SecretReferences> {
-    let is_used = |runtime: &&Runtime| -> bool {
-        agents.iter().any(|it| it.spec.as_ref().is_some_and(|it| it.runtime == runtime.name))
-    };
-    let mut used =
-        runtimes.iter().filter(is_used).filter(|it| !WITHOUT_CONFIG.contains(&it.name.as_str()));
-    let first: &Runtime = if agents.is_empty() { runtimes.first()? } else { used.next()? };
-    let form: &SecretReferences = first.secret_references.as_ref()?;
-    let is_same = |other: &SecretReferences| other.template_json == form.template_json;
-    used.all(|it| it.secret_references.as_ref().is_some_and(is_same)).then_some(form)
-}
-
-/// Adds the dotted keys below `path` that have a secret in plain text.
-fn search(path: &str, value: &Value, keys: &[String], found: &mut Vec<String>) {
-    match value {
-        Value::Object(entries) => {
-            for (key, value) in entries {
-                search(&format!("{path}.{key}"), value, keys, found);
-            }
-        }
-        Value::String(text) => {
-            let name = path.rsplit('.').next().unwrap_or_default();
-            let is_plain = text.len() >= VALUE_BYTES_MIN && !text.starts_with("${");
-            if is_plain && keys.iter().any(|key| key == name) {
-                found.push(path.to_owned());
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Returns the dotted keys of a configuration that have a secret in plain text.
-fn plain_keys(config_json: &str, form: Option<&SecretReferences>) -> Vec<String> {
-    let Some(SecretReferences { parts, keys, .. }) = form else { return Vec::new() };
-    let config: Map<String, Value> = serde_json::from_str(config_json).unwrap_or_default();
-    let mut found = Vec::new();
-    for (part, value) in config.iter().filter(|(part, _)| parts.is_empty() || parts.contains(part))
-    {
-        search(part, value, keys, &mut found);
-    }
-    found
-}
-
-/// Returns a name for the secret behind a key, such as `mine-apikey`.
-fn proposed_name(key: &str) -> String {
-    let parts: Vec<&str> = key.split('.').collect();
-    let last = parts[parts.len().saturating_sub(2)..].join("-").to_lowercase();
-    last.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect()
-}
-
-/// Names the secrets that a fleet and its agents have in plain text, with the command that moves
-/// each of them.
-pub fn name_plain<'a>(
-    runtimes: &[Runtime],
-    fleet: &str,
-    config: &str,
-    agents: impl Iterator<Item = (&'a str, &'a Agent)>,
-) {
-    // The default runtime's names of keys also find the secrets of runtimes without references.
-    let usual: Option<&SecretReferences> = common_form(runtimes, &[]);
-    let warn = |config: &str, readers: &[&Agent], option: &str| {
-        let form: Option<&SecretReferences> = common_form(runtimes, readers);
-        for key in plain_keys(config, form.or(usual)) {
-            let name: String = proposed_name(&key);
-            let advice: String = match form {
-                Some(_) => format!("`fleet-cluster secret move {fleet}/{name} {key}{option}`"),
-                None => format!("use `fleet-cluster secret set {fleet}/{name}` and --secret-env"),
-            };
-            eprintln!(
-                "plain secret {fleet}: {key}: everybody who reads the configuration sees the \
-                 value; {advice}"
-            );
-        }
-    };
-    let (ids, agents): (Vec<&str>, Vec<&Agent>) = agents.unzip();
-    warn(config, &agents, "");
-    for (id, agent) in ids.into_iter().zip(agents) {
-        let config = agent.spec.as_ref().map_or("", |spec| &spec.config_json);
-        warn(config, &[agent], &format!(" --agent {id}"));
-    }
 }
 
 /// Replaces the value at a dotted key by `new`, and returns the value.
@@ -213,6 +124,7 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
         SetSecretRequest { name: resource, value, request_id: request_id(), ..Default::default() };
     call!(voters, SecretServiceClient::set_secret, set).await?;
     let request = UpdateFleetAndAgentsRequest {
+        api_version: fleet_proto::later_fields::API_VERSION,
         fleet: Some(fleet),
         agents,
         request_id: request_id(),
@@ -232,6 +144,8 @@ pub async fn run(global: &Global, client: &Client, args: MoveSecret) -> Result<(
 
 #[cfg(test)]
 mod tests {
+    use fleet_manifest::words::secrets::{self, proposed_name};
+
     use super::*;
 
     const CONFIG: &str = r#"{
@@ -246,7 +160,7 @@ mod tests {
     }"#;
 
     fn plain_keys(config: &str) -> Vec<String> {
-        super::plain_keys(config, common_form(&[runtimes::default_runtime().unwrap()], &[]))
+        secrets::plain_keys(config, common_form(&[runtimes::default_runtime().unwrap()], &[]))
     }
 
     #[test]

@@ -2,22 +2,21 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Parser, Subcommand, value_parser};
 use fleet_client::Client;
+use fleet_manifest::schedule::{delete, list, pause, recipient, set, span, warn};
 use fleet_proto::{
     resource::{self, shortened},
     v1::{
-        self, DeleteScheduleRequest, DeleteScheduleResponse, ListSchedulesRequest,
-        ListSchedulesResponse, PauseScheduleRequest, PauseScheduleResponse, RunScheduleRequest,
-        SetScheduleRequest, SetScheduleResponse, schedule_service_client::ScheduleServiceClient,
+        self, RunScheduleRequest, SetScheduleRequest, SetScheduleResponse,
+        schedule_service_client::ScheduleServiceClient,
     },
 };
 use fleet_types::{
-    FleetName, Group, ScheduleName,
+    FleetName, ScheduleName,
     limits::{SCHEDULE_TEXT_BYTES_MAX, TASK_ATTEMPTS_MAX},
 };
-use tonic::Status;
 
 use crate::{
     args::{Global, seconds},
@@ -30,9 +29,6 @@ use crate::{
     exit::{NOT_FOUND, Refused},
     output::{self, columns, print},
 };
-
-/// Number of schedules in one response. With the longest prompts, they fill half a message.
-const PAGE_SIZE: i32 = 100;
 
 /// The `schedule` commands.
 #[derive(Subcommand)]
@@ -138,87 +134,6 @@ impl Named {
     }
 }
 
-/// Parses the agent or the group of a schedule in `fleet`, with or without the fleet's name.
-///
-/// # Errors
-/// When the text names no agent and no group of that fleet.
-pub fn recipient(fleet: &str, typed: &str) -> Result<Group> {
-    let typed = typed.trim();
-    let (stated, pattern) = typed.split_once('/').unwrap_or((fleet, typed));
-    if stated != fleet {
-        bail!("agent {typed} is not in fleet {fleet}: put the schedule into fleet {stated}");
-    }
-    let wrong = |_| anyhow!("{typed:?} names no agent and no group: write boss, or web-*");
-    format!("{fleet}/{pattern}").parse().map_err(wrong)
-}
-
-/// Returns seconds as a duration of the API. The cluster refuses a number that is too large.
-pub fn span(seconds: u64) -> prost_types::Duration {
-    prost_types::Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX), nanos: 0 }
-}
-
-/// Sets or checks a schedule.
-///
-/// # Errors
-/// When the cluster refuses the schedule, or would ignore its attempts or its timeout.
-pub async fn set(
-    client: &Client,
-    request: SetScheduleRequest,
-) -> Result<SetScheduleResponse, Status> {
-    let has_limits = |it: &v1::Schedule| it.attempts_max > 0 || it.attempt_timeout.is_some();
-    if request.schedule.as_ref().is_some_and(has_limits) {
-        let trial: SetScheduleRequest =
-            SetScheduleRequest { validate_only: true, ..request.clone() };
-        let answer: SetScheduleResponse =
-            call!(client, ScheduleServiceClient::set_schedule, trial).await?;
-        if answer.attempts_max == 0 {
-            return Err(Status::unimplemented("the leader knows no attempts of schedules"));
-        }
-        if request.validate_only {
-            return Ok(answer);
-        }
-    }
-    call!(client, ScheduleServiceClient::set_schedule, request).await
-}
-
-/// Prints the warnings about the cron line of a schedule.
-pub fn warn(fleet: &str, id: &str, answer: &SetScheduleResponse) {
-    for warning in &answer.warnings {
-        eprintln!("warning: schedule {fleet}/{id}: cron: {warning}");
-    }
-}
-
-/// Returns all schedules, or the schedules of one fleet.
-pub async fn list(client: &Client, fleet: Option<&str>) -> Result<ListSchedulesResponse, Status> {
-    let parent = format!("fleets/{}", fleet.unwrap_or("-"));
-    let mut request = ListSchedulesRequest { parent, page_size: PAGE_SIZE, ..Default::default() };
-    let mut all = ListSchedulesResponse::default();
-    loop {
-        let page = call!(client, ScheduleServiceClient::list_schedules, request).await?;
-        all.schedules.extend(page.schedules);
-        if page.next_page_token.is_empty() {
-            return Ok(all);
-        }
-        request.page_token = page.next_page_token;
-    }
-}
-
-/// Pauses or resumes the schedule of a resource name.
-pub async fn pause(
-    client: &Client,
-    name: &str,
-    resume: bool,
-) -> Result<PauseScheduleResponse, Status> {
-    let request = PauseScheduleRequest { name: name.into(), resume, request_id: request_id() };
-    call!(client, ScheduleServiceClient::pause_schedule, request).await
-}
-
-/// Deletes the schedule of a resource name.
-pub async fn delete(client: &Client, name: &str) -> Result<DeleteScheduleResponse, Status> {
-    let request = DeleteScheduleRequest { name: name.into(), request_id: request_id() };
-    call!(client, ScheduleServiceClient::delete_schedule, request).await
-}
-
 async fn find(client: &Client, typed: &str) -> Result<v1::Schedule> {
     let (fleet, id) = parse(typed)?;
     let name = resource::schedule(&fleet, &id);
@@ -317,13 +232,14 @@ async fn create(global: &Global, client: &Client, args: Create) -> Result<()> {
         ..v1::Schedule::default()
     };
     let request = SetScheduleRequest {
+        api_version: fleet_proto::later_fields::API_VERSION,
         schedule: Some(schedule),
         only_new: !args.replace,
         validate_only: args.dry_run,
         request_id: request_id(),
     };
     let answer: SetScheduleResponse = set(client, request).await?;
-    warn(fleet.as_str(), id.as_str(), &answer);
+    warn(&output::note, fleet.as_str(), id.as_str(), &answer);
     let done = match (answer.existed, args.dry_run) {
         (true, _) if !answer.changed => "is so already",
         (true, true) => "would be replaced",

@@ -18,7 +18,6 @@ use fleet_proto::{
 };
 use fleet_types::{FleetName, SecretName};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
-use tonic::{Code, Status};
 
 use crate::{
     args::Global,
@@ -214,32 +213,9 @@ fn table(secrets: &[v1::Secret]) -> String {
     columns(&["SECRET", "VERSION", "AGE", "AGENTS", "IN FORCE"], rows)
 }
 
-/// Names the secrets that a fleet or its agents are to have and that have no value yet, with the
-/// command that stores one.
-///
-/// # Errors
-/// When the cluster does not know secrets, because it would create the fleet without them.
+/// Names the secrets that have no value yet, with the command that stores one.
 pub async fn name_missing(client: &Client, fleet: &str, names: &[String]) -> Result<()> {
-    if names.is_empty() {
-        return Ok(());
-    }
-    let known = match list_secrets(client, Some(fleet)).await {
-        Ok(known) => known.secrets,
-        Err(status) if status.code() == Code::Unimplemented => {
-            let why = "the node that leads runs an older version without secrets: upgrade it first";
-            return Err(Status::failed_precondition(why).into());
-        }
-        // The dry run reports an invalid name, together with all other faults.
-        Err(status) if status.code() == Code::InvalidArgument => return Ok(()),
-        Err(status) => return Err(status.into()),
-    };
-    let known = known.iter().filter(|secret| secret.version > 0);
-    let known: Vec<String> = known.map(|secret| display(&secret.name)).collect();
-    let wanted = names.iter().map(|name| format!("{fleet}/{name}"));
-    for missing in wanted.filter(|name| !known.contains(name)) {
-        eprintln!("missing secret {missing}: `fleet-cluster secret set {missing} < FILE`");
-    }
-    Ok(())
+    fleet_manifest::words::secrets::name_missing(client, &crate::output::note, fleet, names).await
 }
 
 async fn replace_key(global: &Global, client: &Client) -> Result<()> {

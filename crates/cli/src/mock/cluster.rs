@@ -8,7 +8,6 @@ use std::{
 
 use fleet_client::Client;
 use fleet_proto::v1::{
-    agent::{DesiredState, State},
     agent_service_server::{AgentService, AgentServiceServer},
     change_effect::Cost,
     change_service_server::{ChangeService, ChangeServiceServer},
@@ -65,18 +64,6 @@ fn short(name: &str) -> String {
 }
 
 impl Known {
-    fn create(&mut self, name: &str, new: Agent) -> Agent {
-        let state = match new.desired_state() {
-            DesiredState::Stopped => State::Stopped,
-            _ => State::Ready,
-        };
-        let placement = Placement { node_display_name: "n1".into(), ..Placement::default() };
-        let (name, placement) = (name.to_owned(), Some(placement));
-        let agent = Agent { name: name.clone(), placement, state: state.into(), ..new };
-        self.agents.insert(name, agent.clone());
-        agent
-    }
-
     fn begin(&mut self, fleet: &str) {
         let waiting = self.agents.values().filter(|it| it.change_pending).count();
         self.change = Some(Change {
@@ -185,36 +172,6 @@ impl ChangeService for Cluster {
         Ok(Response::new(UpdateFleetResponse { fleet: Some(fleet), effects, ..Default::default() }))
     }
 
-    async fn update_fleet_and_agents(
-        &self,
-        request: Request<UpdateFleetAndAgentsRequest>,
-    ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
-        let request = request.into_inner();
-        let (fleet, mut known) = (request.fleet.unwrap(), self.known());
-        let there = known.fleets.get(&fleet.name).cloned().unwrap();
-        let fleet_fields = match there.labels == fleet.labels {
-            true => Vec::new(),
-            false => vec!["labels".to_owned()],
-        };
-        if !request.validate_only {
-            let agents = request.agents.len();
-            known.calls.push(format!("change {} and {agents} agents", short(&fleet.name)));
-        }
-        let effects = known.update(&fleet.name, request.agents, request.validate_only);
-        if !request.validate_only {
-            known.fleets.insert(fleet.name.clone(), fleet);
-        }
-        let stopped = known.change.iter().filter(|it| it.state() == change::State::Stopped);
-        let unfinished = stopped.cloned().collect();
-        Ok(Response::new(UpdateFleetAndAgentsResponse {
-            effects,
-            fleet_fields,
-            unfinished,
-            change_number: 1,
-            warnings: Vec::new(),
-        }))
-    }
-
     async fn get_change(
         &self,
         _: Request<GetChangeRequest>,
@@ -238,6 +195,7 @@ impl ChangeService for Cluster {
     }
 
     unused! {
+        update_fleet_and_agents UpdateFleetAndAgentsRequest UpdateFleetAndAgentsResponse
         restart_fleet RestartFleetRequest RestartFleetResponse
         list_changes ListChangesRequest ListChangesResponse
         stop_change StopChangeRequest StopChangeResponse
@@ -290,67 +248,6 @@ impl AgentService for Cluster {
         Ok(Response::new(ListAgentsResponse { agents, ..ListAgentsResponse::default() }))
     }
 
-    async fn plan_agents(
-        &self,
-        request: Request<PlanAgentsRequest>,
-    ) -> Result<Response<PlanAgentsResponse>, Status> {
-        let fleets = request.into_inner().fleets.into_iter();
-        let agents = fleets.flat_map(|fleet| {
-            let name = move |id: &str| format!("fleets/{}/agents/{id}", fleet.fleet_id);
-            let new = fleet.requests.into_iter();
-            new.map(move |it| Agent { name: name(&it.agent_id), ..*it.agent.unwrap() })
-        });
-        let agents = agents.collect();
-        Ok(Response::new(PlanAgentsResponse { agents, ..Default::default() }))
-    }
-
-    async fn create_fleets_and_agents(
-        &self,
-        request: Request<CreateFleetsAndAgentsRequest>,
-    ) -> Result<Response<CreateFleetsAndAgentsResponse>, Status> {
-        let (mut known, mut agents) = (self.known(), Vec::new());
-        for fleet in request.into_inner().fleets {
-            known.calls.push(format!("create {} agents", fleet.requests.len()));
-            let name = format!("fleets/{}", fleet.fleet_id);
-            if let Some(new) = fleet.fleet {
-                known.fleets.insert(name.clone(), Fleet { name: name.clone(), ..new });
-            }
-            for new in fleet.requests {
-                let id = format!("{name}/agents/{}", new.agent_id);
-                agents.push(known.create(&id, *new.agent.unwrap()));
-            }
-        }
-        Ok(Response::new(CreateFleetsAndAgentsResponse { agents }))
-    }
-
-    async fn start_agent(
-        &self,
-        request: Request<StartAgentRequest>,
-    ) -> Result<Response<StartAgentResponse>, Status> {
-        self.known().calls.push(format!("start {}", short(&request.into_inner().name)));
-        Ok(Response::new(StartAgentResponse::default()))
-    }
-
-    async fn stop_agent(
-        &self,
-        request: Request<StopAgentRequest>,
-    ) -> Result<Response<StopAgentResponse>, Status> {
-        self.known().calls.push(format!("stop {}", short(&request.into_inner().name)));
-        Ok(Response::new(StopAgentResponse::default()))
-    }
-
-    async fn batch_delete_agents(
-        &self,
-        request: Request<BatchDeleteAgentsRequest>,
-    ) -> Result<Response<BatchDeleteAgentsResponse>, Status> {
-        let mut known = self.known();
-        for name in request.into_inner().names {
-            known.calls.push(format!("delete {}", short(&name)));
-            known.agents.remove(&name);
-        }
-        Ok(Response::new(BatchDeleteAgentsResponse {}))
-    }
-
     async fn tail_agent_logs(
         &self,
         _: Request<TailAgentLogsRequest>,
@@ -359,6 +256,11 @@ impl AgentService for Cluster {
     }
 
     unused! {
+        plan_agents PlanAgentsRequest PlanAgentsResponse
+        create_fleets_and_agents CreateFleetsAndAgentsRequest CreateFleetsAndAgentsResponse
+        start_agent StartAgentRequest StartAgentResponse
+        stop_agent StopAgentRequest StopAgentResponse
+        batch_delete_agents BatchDeleteAgentsRequest BatchDeleteAgentsResponse
         create_agent CreateAgentRequest CreateAgentResponse
         explain_agent ExplainAgentRequest ExplainAgentResponse
         batch_create_agents BatchCreateAgentsRequest BatchCreateAgentsResponse

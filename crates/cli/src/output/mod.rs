@@ -3,7 +3,10 @@
 pub mod escape;
 pub mod file;
 pub mod masked;
-pub use fleet_text::yaml_writer as yaml;
+pub use fleet_text::{
+    words::{amount, cores, duration, last, number_of, short, some_of},
+    yaml_writer as yaml,
+};
 
 use std::collections::BTreeMap;
 
@@ -97,49 +100,7 @@ pub fn passed(seconds: u64) -> String {
     }
 }
 
-/// Returns a duration exactly, in the form that options accept, like `5m` or `90s`.
-pub fn duration(seconds: u64) -> String {
-    let units = [(86_400, 'd'), (3_600, 'h'), (60, 'm')];
-    match units.iter().find(|(size, _)| seconds > 0 && seconds.is_multiple_of(*size)) {
-        Some((size, unit)) => format!("{}{unit}", seconds / size),
-        None => format!("{seconds}s"),
-    }
-}
-
-/// Returns an amount of bytes in the form that options accept, like `512M` or `2G`.
-pub fn amount(bytes: u64) -> String {
-    let units = [(1_u64 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
-    let whole = |(size, _): &&(u64, char)| bytes > 0 && bytes.is_multiple_of(*size);
-    match units.iter().find(whole) {
-        Some((size, unit)) => format!("{}{unit}", bytes / size),
-        None => bytes.to_string(),
-    }
-}
-
-/// Returns a number of things, like `1 agent` and `2 agents`.
-pub fn number_of(count: usize, thing: &str) -> String {
-    let ending = if count == 1 { "" } else { "s" };
-    format!("{count} {thing}{ending}")
-}
-
 pub use fleet_types::units::rounded_size as size;
-
-/// Returns thousandths of a core in the form that options accept, like `0.5` or `2`.
-pub fn cores(millis: u64) -> String {
-    let text = format!("{}.{:03}", millis / 1_000, millis % 1_000);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
-}
-
-/// Returns the readable form of an API constant: `crash-looping` for `STATE_CRASH_LOOPING`.
-pub fn short(name: &str) -> String {
-    let rest = name.split_once("STATE_").or_else(|| name.split_once('_')).map_or(name, |(_, r)| r);
-    rest.to_lowercase().replace('_', "-")
-}
-
-/// Returns the last part of a resource name, like `n1` of `nodes/n1`.
-pub fn last(name: &str) -> &str {
-    name.rsplit('/').next().unwrap_or(name)
-}
 
 /// Returns labels in the form that options accept, like `rack=r1 zone=a`.
 pub fn labels(labels: &BTreeMap<String, String>) -> String {
@@ -158,16 +119,9 @@ pub fn hidden(values_hidden: bool) -> String {
     if values_hidden { text.into() } else { String::new() }
 }
 
-/// Most names that a message lists.
-const NAMES_MAX: usize = 10;
-
-/// Returns the first names of a list, and how many more there are.
-pub fn some_of(names: &[String]) -> String {
-    let shown = names.iter().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(NAMES_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
+/// Prints a line to standard error.
+pub fn note(line: String) {
+    eprintln!("{line}");
 }
 
 /// Prints the warnings of a response to standard error.
@@ -193,12 +147,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_are_short() {
-        assert_eq!(short("STATE_CRASH_LOOPING"), "crash-looping");
-        assert_eq!(short("DESIRED_STATE_RUNNING"), "running");
-        assert_eq!(short("ROLE_VOTER"), "voter");
-    }
-    #[test]
     fn a_sheet_has_what_is_known() {
         let facts = [("a", "1".into()), ("b", String::new()), ("config", "\n  x: 2".into())];
         assert_eq!(sheet(&facts), "a            1\nconfig\n  x: 2");
@@ -208,12 +156,5 @@ mod tests {
     fn measured_amounts_are_short() {
         assert_eq!([0, 1_023, 1_536, 5 << 30].map(size), ["0B", "1023B", "1.5K", "5.0G"]);
         assert_eq!([119, 120, 7_200, 172_800].map(passed), ["119s", "2m", "2h", "2d"]);
-    }
-
-    #[test]
-    fn amounts_are_as_options_take_them() {
-        assert_eq!([0, 1_000, 512 << 20, 2 << 30].map(amount), ["0", "1000", "512M", "2G"]);
-        assert_eq!([0, 60, 90, 7_200, 86_400].map(duration), ["0s", "1m", "90s", "2h", "1d"]);
-        assert_eq!([0, 250, 500, 2_000, 10_000].map(cores), ["0", "0.25", "0.5", "2", "10"]);
     }
 }

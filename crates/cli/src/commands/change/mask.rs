@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_proto::v1::Agent;
+pub use fleet_manifest::plan::forget_ignored_environment;
 
 use crate::exit::Refused;
 
@@ -78,14 +78,6 @@ impl Mask {
         }
         let text = "nothing is named that should change: add an option, like --priority 5";
         Err(Refused { text: text.into(), exit: 2 })
-    }
-}
-
-/// Removes variables from the environment of an agent that have no effect, because the server
-/// refuses a definition with them. Only agents of older releases have such variables.
-pub fn forget_ignored_environment(agent: &mut Agent) {
-    if let Some(spec) = &mut agent.spec {
-        spec.environment.retain(|name, _| !agent.ignored_environment.contains(name));
     }
 }
 

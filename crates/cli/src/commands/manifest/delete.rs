@@ -1,31 +1,28 @@
 //! The commands `delete -f` and `fleet delete --with-agents`, which delete many agents at once.
 
-use std::{
-    collections::BTreeSet,
-    path::PathBuf,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
+use fleet_manifest::{
+    apply::wait_gone,
+    plan::{prune, schedules},
+};
 use fleet_proto::{
     resource::shortened,
     v1::{
-        Agent, BatchDeleteAgentsRequest, DeleteFleetRequest, DeleteFleetResponse,
-        agent_service_client::AgentServiceClient, fleet_service_client::FleetServiceClient,
+        Agent, DeleteFleetRequest, DeleteFleetResponse, fleet_service_client::FleetServiceClient,
     },
 };
-use fleet_types::limits::AGENTS_PER_CALL_MAX;
 use tonic::{Code, Status};
 
-use super::{load, schedules};
+use super::{expand, load, session, waits::Printing};
 use crate::{
     args::{Global, seconds},
     client::{call, client, request_id},
     commands::purge::name_remains,
-    exit::{Refused, TimedOut},
+    exit::Refused,
     lookup::{display_agent, find_fleet, list_agents},
     output::{number_of, some_of},
 };
@@ -47,11 +44,6 @@ pub struct Delete {
     pub timeout: u64,
 }
 
-/// Pause between polls of agents that are stopping.
-const PAUSE: Duration = Duration::from_millis(300);
-/// Pause between progress messages.
-const PROGRESS: Duration = Duration::from_secs(2);
-
 /// Fails unless the user named the right number of agents.
 ///
 /// Agents that are being deleted already do not count, so that the same command can be repeated
@@ -68,62 +60,11 @@ fn check_count(what: &str, live: usize, expected: usize) -> Result<(), Refused> 
     Err(Refused { text, exit: 5 })
 }
 
-/// Asks the cluster to delete agents, which then stop.
-pub(super) async fn ask(client: &Client, names: &[String]) -> Result<(), Status> {
-    for names in names.chunks(AGENTS_PER_CALL_MAX) {
-        let request = BatchDeleteAgentsRequest { names: names.to_vec(), request_id: request_id() };
-        call!(client, AgentServiceClient::batch_delete_agents, request).await?;
-    }
-    Ok(())
-}
-
 /// Deletes agents of some fleets and returns once none of them is left.
-async fn delete_agents(
-    client: &Client,
-    fleets: &BTreeSet<&str>,
-    agents: &[Agent],
-    timeout: Duration,
-) -> Result<()> {
+async fn delete_agents(client: &Client, agents: &[Agent], timeout: u64) -> Result<()> {
     let names: Vec<String> = agents.iter().map(|agent| agent.name.clone()).collect();
-    ask(client, &names).await?;
-    wait_gone(client, fleets, &names, timeout).await
-}
-
-/// Returns once agents that are being deleted have stopped and are gone.
-pub(super) async fn wait_gone(
-    client: &Client,
-    fleets: &BTreeSet<&str>,
-    names: &[String],
-    timeout: Duration,
-) -> Result<()> {
-    let names: BTreeSet<&String> = names.iter().collect();
-    let (start, mut told) = (Instant::now(), Instant::now());
-    loop {
-        let mut left = 0;
-        for fleet in fleets {
-            let there = list_agents(client, Some(fleet)).await?.agents;
-            // An agent that is not being deleted is a new one of the same name.
-            left += there.iter().filter(|it| it.deleting && names.contains(&it.name)).count();
-        }
-        if left == 0 {
-            return Ok(());
-        }
-        if start.elapsed() >= timeout {
-            let text = format!(
-                "{} of {} have not stopped yet after {} s. They go on stopping, unless their node is out \
-                 of reach: see `fleet-cluster status`. Repeat this command to see it through",
-                left,
-                number_of(names.len(), "agent"),
-                timeout.as_secs()
-            );
-            return Err(TimedOut(text).into());
-        }
-        if told.elapsed() >= PROGRESS {
-            eprintln!("{} of {} are gone", names.len() - left, number_of(names.len(), "agent"));
-            told = Instant::now();
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    prune::delete_agents(client, &names).await?;
+    wait_gone(&Printing { client, timeout, first_trial: None }, &names).await
 }
 
 /// Deletes a fleet that has no agents any more.
@@ -157,8 +98,7 @@ pub async fn fleet(
         let live = agents.iter().filter(|agent| !agent.deleting).count();
         check_count(&format!("fleet {name}"), live, expected)?;
         check_may_delete(client, name).await?;
-        let fleets = BTreeSet::from([name]);
-        delete_agents(client, &fleets, &agents, Duration::from_secs(timeout)).await?;
+        delete_agents(client, &agents, timeout).await?;
         deleted = agents.len();
     }
     let remains: DeleteFleetResponse = delete_fleet(client, name).await?;
@@ -211,7 +151,7 @@ impl Doomed {
 
 async fn find(client: &Client, args: &Delete) -> Result<Doomed> {
     let mut doomed = Doomed::default();
-    for stated in load(args.files.iter())? {
+    for stated in load(&expand(args.files.iter())?)? {
         if find_fleet(client, &stated.name).await?.is_none() {
             continue;
         }
@@ -222,7 +162,7 @@ async fn find(client: &Client, args: &Delete) -> Result<Doomed> {
         };
         let (named, others): (Vec<Agent>, Vec<Agent>) = agents.into_iter().partition(is_named);
         doomed.agents.extend(named);
-        doomed.schedules.extend(schedules::existing(client, &stated).await?);
+        doomed.schedules.extend(schedules::existing(&session(client), &stated).await?);
         match others.len() {
             0 => doomed.fleets.push(stated.name),
             count => doomed.kept.push((stated.name, count)),
@@ -247,11 +187,8 @@ pub async fn run(global: &Global, args: Delete) -> Result<ExitCode> {
     for name in &doomed.fleets {
         check_may_delete(&client, name).await?;
     }
-    let named = doomed.fleets.iter().chain(doomed.kept.iter().map(|(name, _)| name));
-    let fleets: BTreeSet<&str> = named.map(String::as_str).collect();
-    let timeout = Duration::from_secs(args.timeout);
-    schedules::delete(&client, doomed.schedules.iter()).await?;
-    delete_agents(&client, &fleets, &doomed.agents, timeout).await?;
+    schedules::delete(&session(&client), &doomed.schedules).await?;
+    delete_agents(&client, &doomed.agents, args.timeout).await?;
     if !doomed.agents.is_empty() {
         let count = number_of(doomed.agents.len(), "agent");
         eprintln!("{count} deleted; their HOME directories stay on disk");

@@ -1,40 +1,35 @@
 //! Fleets and agents in files: `plan`, `apply`, `delete` and `export`.
 //!
+//! The crate `fleet-manifest` does the work, as it does for the calls of `ManifestService`. The
+//! commands run it in their own process, so that they show their progress, take larger manifests
+//! than a leader should hold, and work with a leader of the previous release.
+//!
 //! This file reads the manifests that a command names: one file, several, or all of a directory.
 
 pub mod apply;
-mod count;
 pub mod delete;
-mod diff;
-mod documents;
+mod disk;
 pub mod export;
-mod file;
-mod files;
-#[cfg(test)]
-mod flow_tests;
-mod home;
-mod limits;
-mod lines;
-mod numbers;
-mod parts;
 pub mod plan;
-mod prune;
-mod schedules;
-pub(super) mod sets;
-mod update;
-
-pub(super) use parts::is_default;
+mod waits;
 
 use std::{
-    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
+use fleet_client::Client;
+use fleet_manifest::{
+    Session,
+    format::{self, Limits, Stated},
+    plan::{Options, Rehearsal, rehearse_all},
+};
+use fleet_text::Text;
+use fleet_types::limits::MANIFEST_BYTES_MAX;
 
-use file::{File, FleetEntry};
+use crate::{commands::task::explain_older, output::note};
 
 /// The manifests that a command names.
 #[derive(Parser)]
@@ -77,18 +72,6 @@ pub struct Manifest {
 /// Endings of manifests in a directory. Other files are ignored.
 const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// A fleet of a manifest, with its agents.
-pub struct Stated {
-    /// Name of the manifest's file, as the user typed it.
-    pub file: String,
-    /// The fleet's name.
-    pub name: String,
-    /// Settings and agents of the fleet.
-    pub entry: FleetEntry,
-    /// Directory in which the paths of the manifest's files begin.
-    pub directory: PathBuf,
-}
-
 /// Returns the manifests of a directory, sorted by name.
 fn of_directory(directory: &Path) -> Result<Vec<PathBuf>> {
     let reading = || format!("reading {}", directory.display());
@@ -110,39 +93,8 @@ fn of_directory(directory: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Removes the variables that the host sets for each agent, and says which variables have no
-/// effect.
-///
-/// An export of an earlier version may have such variables, and must open all the same.
-fn remove_variables_of_the_host(file: &str, fleets: &mut BTreeMap<String, FleetEntry>) {
-    let mut removed: BTreeMap<String, usize> = BTreeMap::new();
-    for agent in fleets.values_mut().flat_map(|fleet| fleet.agents.values_mut()) {
-        for variable in agent.remove_variables_of_the_host() {
-            *removed.entry(variable).or_default() += 1;
-        }
-    }
-    for (variable, agents) in removed {
-        eprintln!(
-            "{file}: {variable} in the environment of {agents} agents has no effect, because each \
-             agent gets a value of its own"
-        );
-    }
-}
-
-/// Adds the way out to the fault for a value like `*/5 * * * *`, which YAML takes for an alias.
-fn with_tip(fault: String) -> String {
-    match fault.contains("unknown anchor") {
-        true => format!("{fault}; put a text that begins with *, like a cron line, in quotes"),
-        false => fault,
-    }
-}
-
-/// Reads all manifests of a command, and returns their fleets sorted by name.
-///
-/// # Errors
-/// When a manifest cannot be read, or two manifests state the same fleet. The error lists
-/// all faults.
-pub fn load<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Stated>> {
+/// Replaces each directory by its manifests.
+fn expand<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for path in named {
         if path.is_dir() {
@@ -151,43 +103,32 @@ pub fn load<'a>(named: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Stated>>
             paths.push(path.clone());
         }
     }
-    let mut fleets: BTreeMap<String, Stated> = BTreeMap::new();
-    let mut faults = Vec::new();
-    let mut totals = limits::Totals::default();
-    for path in paths {
-        let mut stated = match File::read(&path, &mut totals) {
-            Ok(file) => file.fleets,
-            Err(error) => {
-                faults.push(with_tip(error.to_string()));
-                continue;
-            }
-        };
-        let is_piped = path == Path::new("-");
-        let file = if is_piped { "standard input".into() } else { path.display().to_string() };
-        remove_variables_of_the_host(&file, &mut stated);
-        for (name, entry) in stated {
-            if let Some(other) = fleets.get(&name) {
-                faults.push(format!(
-                    "fleet {name} is in {} and in {file}: write the fleet with all its agents into one file",
-                    other.file
-                ));
-                continue;
-            }
-            fleets.insert(
-                name.clone(),
-                Stated {
-                    file: file.clone(),
-                    name,
-                    entry,
-                    directory: path.parent().map(Path::to_owned).unwrap_or_default(),
-                },
-            );
+    Ok(paths)
+}
+
+/// Reads manifests, and returns their fleets sorted by name.
+fn load(paths: &[PathBuf]) -> Result<Vec<Stated>> {
+    let texts = paths.iter().map(|path| Text::read(path, MANIFEST_BYTES_MAX));
+    Ok(format::load(texts, Limits::OF_COMMAND, &note)?.fleets)
+}
+
+/// Returns a session that prints to standard error.
+fn session(client: &Client) -> Session<'_> {
+    Session::new(client, &note, &note)
+}
+
+impl Manifest {
+    /// Reads the manifests with their files, and asks the cluster for a dry run.
+    async fn rehearse(&self, session: &Session<'_>) -> Result<Rehearsal> {
+        let paths = expand(self.manifests.paths())?;
+        let mut fleets = Vec::new();
+        for stated in load(&paths)? {
+            let directory = paths[stated.source].parent().unwrap_or(Path::new(""));
+            fleets.push(stated.with_files(&mut disk::Directory(directory))?);
         }
+        let options = Options { allow_overcommit: self.allow_overcommit, prune: self.prune };
+        Box::pin(rehearse_all(session, fleets, options)).await.map_err(explain_older)
     }
-    if !faults.is_empty() {
-        bail!("{}", faults.join("\n"));
-    }
-    Ok(fleets.into_values().collect())
 }
 
 #[cfg(test)]
@@ -196,7 +137,7 @@ mod tests {
 
     fn load_all(paths: &[&Path]) -> Result<Vec<String>> {
         let paths: Vec<PathBuf> = paths.iter().map(|path| path.to_path_buf()).collect();
-        let stated = load(paths.iter())?;
+        let stated = load(&expand(paths.iter())?)?;
         Ok(stated.into_iter().map(|it| it.name).collect())
     }
 

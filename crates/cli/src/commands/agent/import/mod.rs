@@ -179,13 +179,8 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     let new = Agent { spec: Some(spec), desired_state, ..Agent::default() };
     let runtimes: Vec<fleet_proto::v1::Runtime> = runtimes::list(client).await?;
     create(client, &id, new.clone(), args.allow_overcommit, dry_run).await?;
-    name_plain(
-        &crate::output::note,
-        &runtimes,
-        id.fleet.as_str(),
-        "",
-        [(id.agent.as_str(), &new)].into_iter(),
-    );
+    let agents = [(id.agent.as_str(), &new)].into_iter();
+    name_plain(&crate::output::note, &runtimes, id.fleet.as_str(), "", agents);
     let key_files = source.key_files();
     if !key_files.is_empty() {
         eprintln!("plain keys stay in the HOME and in its copies: {}", some_of(&key_files));

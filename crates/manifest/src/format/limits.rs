@@ -3,32 +3,95 @@
 //! A short file can stand for a million agents, and `apply` may need several calls. A limit that
 //! held only for each part would therefore end the command in the middle, or for lack of memory.
 
-use anyhow::{Result, ensure};
-use fleet_client::Client;
 use fleet_proto::convert::api::parse_agent_spec;
-use fleet_text::{Document, Fault, TextError};
+use fleet_text::{Document, Fault, Text, TextError};
 use fleet_types::limits::{
-    AGENTS_MAX, AGENTS_PER_CALL_MAX, AGENTS_PER_PLAN_MAX, COMMAND_WORD_BYTES_MAX, FLEETS_MAX,
-    MANIFEST_AGENTS_BYTES_MAX, MANIFEST_AGENTS_MAX,
+    self, AGENTS_MAX, AGENTS_PER_PLAN_MAX, COMMAND_WORD_BYTES_MAX, FLEETS_MAX, SCHEDULES_MAX,
 };
 use prost::Message as _;
 
-use super::{diff::Compared, file::File};
-use crate::{keys::message, lookup::list_fleets};
+use super::file::File;
+use crate::keys::message;
+
+/// Memory that an agent takes in a plan beside its definition, in bytes.
+const AGENT_BYTES: usize = 2_048;
+
+/// The limits of the manifests that are read together.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    /// The reader, as messages name it.
+    reader: &'static str,
+    pub(super) values: usize,
+    marks: Option<usize>,
+    agents: usize,
+    bytes: usize,
+}
+
+impl Limits {
+    /// The limits of the command line.
+    pub const OF_COMMAND: Self = Self {
+        reader: "command",
+        values: limits::VALUES_MAX,
+        marks: None,
+        agents: limits::MANIFEST_AGENTS_MAX,
+        bytes: limits::MANIFEST_AGENTS_BYTES_MAX,
+    };
+    /// The limits of a call of the API.
+    pub const OF_CALL: Self = Self {
+        reader: "call",
+        values: limits::MANIFEST_CALL_VALUES_MAX,
+        marks: Some(2 * limits::MANIFEST_CALL_VALUES_MAX),
+        agents: AGENTS_PER_PLAN_MAX,
+        bytes: limits::MANIFEST_CALL_AGENTS_BYTES_MAX,
+    };
+
+    /// Refuses a text with too many punctuation marks. The parsers hold all parts of a list in
+    /// brackets before they give the first value, which takes 700 MiB for 4 MiB of `[1,1,…]`.
+    pub(super) fn check_marks(&self, text: &Text) -> Result<(), TextError> {
+        let Some(most) = self.marks else { return Ok(()) };
+        let halves = text.text.bytes().map(|byte| match byte {
+            b',' | b':' | b'[' | b'{' | b'?' | b'&' | b'*' | b'!' | b'#' => 2,
+            b'"' | b'\'' => 1,
+            _ => 0,
+        });
+        if halves.sum::<usize>() <= 2 * most {
+            return Ok(());
+        }
+        let why = format!(
+            "the text has more than {most} punctuation marks: make a call for each fleet, and send \
+             large files in the field `files`"
+        );
+        Err(Fault::new(why).of(&text.name))
+    }
+}
 
 /// Sums over the manifests that one command has read so far.
-#[derive(Default)]
 pub(super) struct Totals {
+    pub(super) limits: Limits,
+    schedules: usize,
     fleets: usize,
     agents: usize,
     bytes: usize,
 }
 
 impl Totals {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self { limits, schedules: 0, fleets: 0, agents: 0, bytes: 0 }
+    }
+
+    /// Estimates the memory that a plan of the manifests takes, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes + (self.fleets + self.agents) * AGENT_BYTES
+    }
+
     /// Adds a document whose counts are not expanded yet.
     pub(super) fn add(&mut self, document: &Document, file: &File) -> Result<(), TextError> {
         self.fleets += file.fleets.len();
         for (fleet, entry) in &file.fleets {
+            let schedules = entry.schedules.iter().flatten().count();
+            self.schedules += schedules;
+            // Each agent and each schedule gets a copy of the fleet's name.
+            self.bytes += schedules * fleet.len();
             for (name, agent) in &entry.agents {
                 let fault = |why: String| {
                     let line = document.root.line_of(&["fleets", fleet, "agents", name]);
@@ -54,28 +117,34 @@ impl Totals {
                         .map_err(|status| fault(format!("{fleet}/{name}: {}", message(&status))))?;
                 }
                 self.agents += count;
-                self.bytes += count * (name.len() + bytes);
+                self.bytes +=
+                    count * (fleet.len() + name.len() + bytes + agent.bytes_beside_spec());
             }
         }
         self.check().map_err(|why| document.fault(Fault::new(why)))
     }
 
     fn check(&self) -> Result<(), String> {
-        let Self { fleets, agents, bytes } = *self;
+        let Self { limits, schedules, fleets, agents, bytes } = *self;
+        let Limits { reader, agents: agents_max, bytes: bytes_max, .. } = limits;
         if fleets > FLEETS_MAX {
             Err(format!(
                 "the manifests state {fleets} fleets, and a cluster has at most {FLEETS_MAX}"
             ))
-        } else if agents > MANIFEST_AGENTS_MAX {
+        } else if schedules > SCHEDULES_MAX {
             Err(format!(
-                "the manifests state {agents} agents; one command takes at most \
-                 {MANIFEST_AGENTS_MAX}, and a cluster has at most {AGENTS_MAX}: lower the \
-                 counts, or use several commands"
+                "the manifests state {schedules} schedules; a cluster has at most {SCHEDULES_MAX}"
             ))
-        } else if bytes > MANIFEST_AGENTS_BYTES_MAX {
+        } else if agents > agents_max {
             Err(format!(
-                "the definitions of all agents have {bytes} bytes, and one command takes at most \
-                 {MANIFEST_AGENTS_BYTES_MAX}: state what agents share in `config`, \
+                "the manifests state {agents} agents; one {reader} takes at most \
+                 {agents_max}, and a cluster has at most {AGENTS_MAX}: lower the \
+                 counts, or use several {reader}s"
+            ))
+        } else if bytes > bytes_max {
+            Err(format!(
+                "the definitions of all agents have {bytes} bytes, and one {reader} takes at \
+                 most {bytes_max}: state what agents share in `config`, \
                  `environment` or `files` of their fleet"
             ))
         } else {
@@ -84,34 +153,8 @@ impl Totals {
     }
 }
 
-/// Refuses new fleets and agents that do not fit beside those of the cluster.
-///
-/// The dry run finds that only within one call, and `calls` is the number of calls.
-pub(super) async fn check_room(client: &Client, compared: &[Compared], calls: usize) -> Result<()> {
-    let new_fleets = compared.iter().filter(|fleet| !fleet.exists).count();
-    let new_agents: usize = compared.iter().map(|fleet| fleet.missing.len()).sum();
-    if calls <= 1 && new_fleets <= AGENTS_PER_CALL_MAX {
-        return Ok(());
-    }
-    let fleets = list_fleets(client).await?.fleets;
-    let agents: usize = fleets.iter().map(|fleet| fleet.agents as usize).sum();
-    for (what, present, new, most) in [
-        ("fleets", fleets.len(), new_fleets, FLEETS_MAX),
-        ("agents", agents, new_agents, AGENTS_MAX),
-    ] {
-        ensure!(
-            present + new <= most,
-            "the cluster has {present} {what}, the manifests add {new}, and at most {most} are \
-             possible; nothing was created or changed"
-        );
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use fleet_text::Text;
-
     use super::*;
 
     fn refusal(text: String) -> String {

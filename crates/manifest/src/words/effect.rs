@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use fleet_client::lookup::display_agent;
 use fleet_proto::v1::{ChangeEffect, change_effect::Cost};
+use fleet_text::words::some_of;
 
-use super::words::field;
-use crate::{
-    lookup::display_agent,
-    output::{since, some_of},
-};
+use super::change::field;
 
 /// Returns what a change costs an agent.
 pub fn cost(effect: &ChangeEffect) -> &'static str {
@@ -35,7 +33,8 @@ fn home(effect: &ChangeEffect) -> String {
         let earlier = ", with the HOME that it had with that version";
         return if effect.older_home { earlier.into() } else { String::new() };
     };
-    let minutes = match since(time) / 60 {
+    let now_s = fleet_runtime::clock::now().0 / 1_000;
+    let minutes = match now_s.saturating_sub(time.seconds.unsigned_abs()) / 60 {
         0 => "less than a minute".into(),
         1 => "1 minute".into(),
         minutes => format!("{minutes} minutes"),

@@ -14,17 +14,17 @@ const SHARED: &str = "x-";
 
 /// Reads JSON or YAML. A YAML text like `{a: b}` looks like JSON at first, so both parsers may be
 /// tried.
-fn documents(text: &Text) -> Result<Vec<Document>, TextError> {
+fn documents(text: &Text, values_max: usize) -> Result<Vec<Document>, TextError> {
     if !json::looks_like(&text.text) {
-        return yaml::documents(text);
+        return yaml::documents_within(text, values_max);
     }
-    let json = match json::document(text, Dialect::Comments) {
+    let json = match json::document_within(text, Dialect::Comments, values_max) {
         Ok(document) => return Ok(vec![document]),
         Err(error) => error,
     };
     let quoted = |rest: &str| rest.trim_start().starts_with('"');
     let is_json = text.text.trim_start().strip_prefix('{').is_none_or(quoted);
-    yaml::documents(text).map_err(|yaml| if is_json { json } else { yaml })
+    yaml::documents_within(text, values_max).map_err(|yaml| if is_json { json } else { yaml })
 }
 
 /// Removes the keys that only hold shared parts.
@@ -59,11 +59,11 @@ fn says_something(document: &Document) -> bool {
 ///
 /// # Errors
 /// When the text is neither YAML nor JSON, or states nothing.
-pub fn read(text: &Text) -> Result<Vec<Document>, TextError> {
+pub fn read(text: &Text, values_max: usize) -> Result<Vec<Document>, TextError> {
     let has_keys = |all: &Vec<Document>| {
         all.iter().all(|document| matches!(document.root.content, Content::Map(_)))
     };
-    let read = documents(text);
+    let read = documents(text, values_max);
     let small = text.text.len() <= TEXT_BYTES_MAX;
     if small && !read.as_ref().is_ok_and(has_keys) && toml::looks_like(&text.text) {
         return Err(Fault::new("this is TOML: write a manifest in YAML or JSON").of(&text.name));

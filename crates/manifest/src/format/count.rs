@@ -41,7 +41,7 @@ pub(super) fn expand(
 mod tests {
     use fleet_text::Text;
 
-    use crate::commands::manifest::file::File;
+    use crate::format::file::File;
 
     fn names(agents: &str) -> Result<Vec<String>, String> {
         let text = format!("fleets:\n  f:\n    agents: {{{agents}}}\n");

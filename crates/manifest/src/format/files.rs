@@ -1,23 +1,29 @@
 //! The key `files` of fleets and agents, and the reading of the files that it names.
 
-use std::{
-    collections::BTreeMap, fmt, fs, io::Read, os::unix::fs::PermissionsExt, path::Path, sync::Arc,
-};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_proto::{
     convert::files::{check_path, check_total, file_set},
-    v1::{File, FileSet},
+    v1::{File, FileSet, ManifestFile},
 };
-use fleet_types::limits::FLEET_FILES_BYTES_MAX;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, MapAccess, Visitor, value::MapAccessDeserializer},
 };
-use walkdir::WalkDir;
 
 use super::parts::is_default;
+
+/// The files beside a manifest.
+pub trait Folder {
+    /// Gives `add` the file `from` with an empty path, or each file of the folder `from` with its
+    /// path below that folder.
+    ///
+    /// # Errors
+    /// When there is no such file, or when `add` fails.
+    fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()>;
+}
 
 /// Time at which the node writes a file.
 #[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
@@ -31,7 +37,7 @@ enum Write {
 /// A file or a folder with its settings.
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     /// File or folder, relative to the manifest.
     #[serde(skip_serializing_if = "is_default")]
     from: Option<String>,
@@ -48,18 +54,18 @@ pub(super) struct Settings {
 
 /// A value that a manifest states as a text or as a map.
 #[derive(Clone, PartialEq)]
-pub(super) enum TextOr<T> {
+pub(crate) enum TextOr<T> {
     Text(String),
     Map(Arc<T>),
 }
 
 /// Entries by their paths in HOME. A text is the content of a file.
-pub(super) type Entries = BTreeMap<String, TextOr<Settings>>;
+pub(crate) type Entries = BTreeMap<String, TextOr<Settings>>;
 
 /// The files of a fleet or an agent. A text names one of the fleet's `file_sets`.
 ///
 /// The agents of a `count` share one value.
-pub(super) type Files = TextOr<Entries>;
+pub(crate) type Files = TextOr<Entries>;
 
 struct Either<T>(std::marker::PhantomData<T>);
 
@@ -116,41 +122,12 @@ impl Reading {
         check_total(self.files.len(), self.bytes).map_err(|why| anyhow!(why))
     }
 
-    /// Reads a file, or all files of a folder except those of git.
-    fn add_from(&mut self, path: &str, source: &Path, settings: &Settings) -> Result<()> {
-        let reading = |path: &Path| format!("reading {}", path.display());
-        // The manifest may name a link. Links further down could lead to files that nobody meant.
-        let source = source.canonicalize().with_context(|| reading(source))?;
-        let entries = WalkDir::new(&source).sort_by_file_name().into_iter();
-        let count = self.files.len();
-        for entry in entries.filter_entry(|entry| entry.depth() == 0 || entry.file_name() != ".git")
-        {
-            let entry = entry?;
-            if entry.file_type().is_dir() {
-                continue;
-            }
-            let shown = entry.path().display();
-            ensure!(
-                entry.file_type().is_file(),
-                "{shown} is a symbolic link or a special file: put a copy in its place"
-            );
-            let below = entry.path().strip_prefix(&source)?.to_str();
-            let path = match below.with_context(|| format!("{shown} needs a name in UTF-8"))? {
-                "" => path.to_owned(),
-                below => format!("{path}/{below}"),
-            };
-            let mut content = Vec::new();
-            let file = fs::File::open(entry.path()).with_context(|| reading(entry.path()))?;
-            let is_program = file.metadata()?.permissions().mode() & 0o100 != 0;
-            let read = file.take(FLEET_FILES_BYTES_MAX as u64 + 1).read_to_end(&mut content);
-            read.with_context(|| reading(entry.path()))?;
-            self.add(&path, content, settings, is_program)?;
-        }
-        ensure!(self.files.len() > count, "{} has no files", source.display());
-        Ok(())
-    }
-
-    fn add_entry(&mut self, path: &str, entry: &TextOr<Settings>, beside: &Path) -> Result<()> {
+    fn add_entry(
+        &mut self,
+        path: &str,
+        entry: &TextOr<Settings>,
+        beside: &mut dyn Folder,
+    ) -> Result<()> {
         let settings = match entry {
             TextOr::Map(settings) => settings,
             TextOr::Text(text) if looks_like_path(text) => bail!(
@@ -162,7 +139,13 @@ impl Reading {
             }
         };
         match (&settings.from, &settings.text, &settings.base64) {
-            (Some(from), None, None) => self.add_from(path, &beside.join(from), settings),
+            (Some(from), None, None) => beside.read(from, &mut |file| {
+                let path = match file.path.as_str() {
+                    "" => path.to_owned(),
+                    below => format!("{path}/{below}"),
+                };
+                self.add(&path, file.content, settings, file.executable)
+            }),
             (None, Some(text), None) => self.add(path, text.clone().into(), settings, false),
             (None, None, Some(coded)) => {
                 let coded: String = coded.split_whitespace().collect();
@@ -182,8 +165,8 @@ fn looks_like_path(text: &str) -> bool {
     !text.contains(char::is_whitespace) && (has_ending || text.contains('/'))
 }
 
-/// Reads and checks the files of a manifest in the directory `beside`; none if there are none.
-pub(super) fn read(entries: &Entries, beside: &Path) -> Result<Option<FileSet>> {
+/// Reads and checks the files of a manifest in the folder `beside`; none if there are none.
+pub(crate) fn read(entries: &Entries, beside: &mut dyn Folder) -> Result<Option<FileSet>> {
     let mut reading = Reading::default();
     for (path, entry) in entries {
         let path = path.strip_suffix('/').unwrap_or(path);
@@ -194,7 +177,7 @@ pub(super) fn read(entries: &Entries, beside: &Path) -> Result<Option<FileSet>> 
 }
 
 /// Returns files as a manifest states them, with their contents.
-pub(super) fn written(set: FileSet) -> Entries {
+pub(crate) fn written(set: FileSet) -> Entries {
     let entry = |File { path, content, once, executable }| {
         let write = if once { Write::Once } else { Write::Always };
         let settings =
@@ -218,8 +201,18 @@ mod tests {
     use fleet_text::{Text, yaml};
 
     use super::*;
+    use crate::format::Attached;
 
-    fn stated(text: &str, beside: &Path) -> Result<FileSet, String> {
+    fn attached(contents: &[&[u8]]) -> Attached {
+        let file = |(number, content): (usize, &&[u8])| ManifestFile {
+            path: number.to_string(),
+            content: content.to_vec(),
+            executable: false,
+        };
+        Attached::new(contents.iter().enumerate().map(file).collect()).unwrap()
+    }
+
+    fn stated(text: &str, beside: &mut dyn Folder) -> Result<FileSet, String> {
         let text = Text::from_bytes("f".into(), text.into()).unwrap();
         let entries: Entries =
             yaml::documents(&text).unwrap()[0].decode().map_err(|e| e.to_string())?;
@@ -228,7 +221,6 @@ mod tests {
 
     #[test]
     fn any_bytes_are_the_same_after_an_export() {
-        let folder = tempfile::tempdir().unwrap();
         let contents: [&[u8]; 7] = [
             b"\xef\xbb\xbfa\r\nb\r\n",
             b"\xff\x00",
@@ -238,32 +230,28 @@ mod tests {
             b"5",
             b"a.md",
         ];
-        for (number, content) in contents.iter().enumerate() {
-            fs::write(folder.path().join(number.to_string()), content).unwrap();
-        }
-        let set =
-            stated("a/: {from: .}\nb: {text: x, write: once, executable: true}", folder.path());
+        let set = stated(
+            "a/: {from: .}\nb: {text: x, write: once, executable: true}",
+            &mut attached(&contents),
+        );
         let set = set.unwrap();
         assert!(set.files.iter().zip(contents).all(|(file, content)| file.content == content));
-        let exported = crate::output::yaml::to_string(&written(set.clone())).unwrap();
-        assert_eq!(stated(&exported, Path::new("/nonexistent")), Ok(set));
+        let exported = fleet_text::yaml_writer::to_string(&written(set.clone())).unwrap();
+        assert_eq!(stated(&exported, &mut attached(&[])), Ok(set));
     }
 
     #[test]
     fn mistakes_name_the_file_and_the_way_out() {
-        let folder = tempfile::tempdir().unwrap();
-        std::os::unix::fs::symlink("/etc/hostname", folder.path().join("link")).unwrap();
-        fs::write(folder.path().join("z"), vec![0; FLEET_FILES_BYTES_MAX + 1]).unwrap();
+        let mut folder = attached(&[&vec![0; fleet_types::limits::FLEET_FILES_BYTES_MAX + 1]]);
         for (text, expected) in [
             ("../a: x", "leaves HOME"),
             ("a: soul.md", "a: the content \"soul.md\" looks like a path: write {from: soul.md}"),
-            ("a: {from: none}", "No such file"),
-            ("a: {from: .}", "link is a symbolic link"),
-            ("a: {from: z}", "at most 1048576"),
+            ("a: {from: none}", "the call has no file"),
+            ("a: {from: ./0}", "at most 1048576"),
             ("a: {from: z, text: x}", "exactly one"),
             ("a: {text: x, write: twice}", "once"),
         ] {
-            let why = stated(text, folder.path()).unwrap_err();
+            let why = stated(text, &mut folder).unwrap_err();
             assert!(why.contains(expected), "{text}: {why}");
         }
     }

@@ -1,7 +1,7 @@
 //! Asks the cluster for the facts about its runtimes.
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{Client, call};
 use fleet_proto::v1::{
     ListRuntimesRequest, Runtime, SecretReferences, cluster_service_client::ClusterServiceClient,
 };
@@ -9,10 +9,8 @@ use fleet_text::{Text, toml};
 use serde_json::Value;
 use tonic::Code;
 
-use crate::client::call;
-
 /// Definition of the default runtime, for clusters of earlier releases, which list no runtimes.
-const DEFAULT: &str = include_str!("../../../definition/runtimes/openclaw.toml");
+const DEFAULT: &str = include_str!("../../definition/runtimes/openclaw.toml");
 
 /// Returns the name, the directory and the references of the default runtime of this release.
 pub fn default_runtime() -> Result<Runtime> {

@@ -4,26 +4,22 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result};
-use fleet_client::Client;
-use fleet_proto::v1::{
-    Agent, AgentSpec, Fleet,
-    agent::{DesiredState, State},
-};
-
-use super::{
-    Stated,
-    file::same_text,
-    schedules::Schedules,
-    sets::{Sets, check_known},
-    update::Update,
-};
-use crate::{
-    commands::change::forget_ignored_environment,
-    commands::models::{
-        has_recent_fleet_setting, has_recent_setting, name_new_routes, warn_of_lost_limits,
+use anyhow::Result;
+use fleet_client::lookup::{display_agent, find_fleet};
+use fleet_proto::{
+    convert::files::reference,
+    v1::{
+        Agent, AgentSpec, Fleet,
+        agent::{DesiredState, State},
     },
-    lookup::{display_agent, find_fleet, list_agents},
+};
+use fleet_text::words::last;
+
+use super::{schedules::Schedules, sets::Sets, update::Update};
+use crate::{
+    format::{Contents, file::same_text},
+    session::{Note, Session},
+    words::limits::{name_new_routes, warn_of_lost_limits},
 };
 
 /// An existing agent that the manifest states with fields that no agent can change.
@@ -55,6 +51,10 @@ pub struct Compared {
     pub existing: Vec<Agent>,
     /// Names of the existing agents that wait for their first node, or start there.
     pub unstarted: Vec<String>,
+    /// Names of the existing agents that wait for a restart after an exit, or are parked.
+    pub down: Vec<String>,
+    /// Names of the other existing agents that no probe has found ready.
+    pub doubtful: Vec<String>,
     /// Agents that exist and would have to be created anew.
     pub fixed: Vec<Fixed>,
     /// Names of agents that the manifest wants to run, or to be stopped, unlike now.
@@ -84,18 +84,17 @@ impl Compared {
 
     /// Returns the specifications of all agents that the manifest states, with their names.
     pub fn specs(&self) -> impl Iterator<Item = (&str, &AgentSpec)> {
-        let existing = self.existing.iter().map(|agent| (crate::output::last(&agent.name), agent));
+        let existing = self.existing.iter().map(|agent| (last(&agent.name), agent));
         let missing = self.missing.iter().map(|(id, agent)| (id.as_str(), agent));
         existing.chain(missing).filter_map(|(id, agent)| Some((id, agent.spec.as_ref()?)))
     }
+}
 
-    /// Returns whether the manifest states something that a leader of version 0.2.0 does not know.
-    fn needs_new_leader(&self) -> bool {
-        self.fleet.files.is_some()
-            || !self.fleet.environment.is_empty()
-            || has_recent_fleet_setting(&self.fleet)
-            || self.specs().any(|(_, spec)| has_recent_setting(spec))
-            || self.specs().any(|(_, spec)| spec.files.is_some() || !spec.secrets.is_empty())
+/// Removes variables from the environment of an agent that have no effect, because the server
+/// refuses a definition with them. Only agents of older releases have such variables.
+pub fn forget_ignored_environment(agent: &mut Agent) {
+    if let Some(spec) = &mut agent.spec {
+        spec.environment.retain(|name, _| !agent.ignored_environment.contains(name));
     }
 }
 
@@ -111,12 +110,19 @@ fn fixed(stated: &AgentSpec, there: &AgentSpec) -> Vec<&'static str> {
 
 impl Compared {
     /// Compares an agent of the manifest with the existing agent of the same name.
-    fn add(&mut self, id: &str, stated: &Agent, is_switch_stated: bool, mut there: Agent) {
+    fn add(
+        &mut self,
+        note: Note<'_>,
+        id: &str,
+        stated: &Agent,
+        is_switch_stated: bool,
+        mut there: Agent,
+    ) {
         forget_ignored_environment(&mut there);
         let present = there.spec.clone().unwrap_or_default();
         let mut spec = stated.spec.clone().unwrap_or_default();
         same_text(&mut spec.config_json, &present.config_json);
-        warn_of_lost_limits(&display_agent(&there.name), &self.fleet, &present, &spec);
+        warn_of_lost_limits(note, &display_agent(&there.name), &self.fleet, &present, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -135,15 +141,24 @@ impl Compared {
         {
             self.unstarted.push(there.name.clone());
         }
+        match there.state() {
+            _ if there.desired_state() == DesiredState::Stopped => {}
+            State::BackingOff | State::CrashLooping => self.down.push(there.name.clone()),
+            // An agent without a probe looks ready between its exits.
+            State::Ready if !there.has_no_probe => {}
+            _ => self.doubtful.push(there.name.clone()),
+        }
         let (name, etag) = (there.name, there.etag);
         self.existing.push(Agent { name, etag, spec: Some(spec), ..Agent::default() });
     }
 }
 
-async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
-    let found = find_fleet(client, &stated.name).await?;
+/// Compares a fleet of a manifest with the fleet in the cluster, and takes its sets of files.
+pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> Result<Compared> {
+    let Contents { stated, sets, of_fleet, of_agents } = contents;
+    let found = find_fleet(session.client, &stated.name).await?;
     let mut there: BTreeMap<String, Agent> = if found.is_some() {
-        let agents = list_agents(client, Some(&stated.name)).await?.agents.into_iter();
+        let agents = session.list_agents(&stated.name).await?.into_iter();
         agents.map(|agent| (display_agent(&agent.name), agent)).collect()
     } else {
         BTreeMap::new()
@@ -153,23 +168,23 @@ async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
         lines: stated.entry.lines.clone(),
         name: stated.name.clone(),
         exists: found.is_some(),
+        sets: Sets::new(std::mem::take(sets)),
         fleet: stated.entry.fleet(&found.clone().unwrap_or_default()),
         ..Compared::default()
     };
     if let Some(present) = &found {
-        name_new_routes(&stated.name, present, &compared.fleet);
+        session.count(present)?;
+        name_new_routes(session.note, &stated.name, present, &compared.fleet);
     }
-    if let Some(files) = &stated.entry.files {
-        let files = compared.sets.read(Some(files), &stated.entry, &stated.directory);
-        let files = files.with_context(|| format!("{}: fleet {}", stated.file, stated.name))?;
+    if stated.entry.files.is_some() {
+        let files = reference(of_fleet);
         compared.sets.compare(&stated.name, compared.fleet.files.as_ref(), files.as_ref());
         compared.fleet.files = files;
     }
-    for (id, entry) in &stated.entry.agents {
+    for ((id, entry), digest) in stated.entry.agents.iter().zip(of_agents) {
         let name = format!("{}/{id}", stated.name);
         let there = there.remove(&name);
-        let files = compared.sets.read(entry.files.as_ref(), &stated.entry, &stated.directory);
-        let files = files.with_context(|| format!("{}: {name}", compared.place(id)))?;
+        let files = reference(digest);
         let present = there.as_ref().and_then(|there| there.spec.as_ref()?.files.as_ref());
         compared.sets.compare(&name, present, files.as_ref());
         let agent = entry.agent().map(|mut agent| {
@@ -181,40 +196,13 @@ async fn compare_one(client: &Client, stated: &Stated) -> Result<Compared> {
             (Ok(agent), None) => compared.missing.push((id.clone(), agent)),
             (Ok(_), Some(there)) if there.deleting => compared.deleting.push(id.clone()),
             (Ok(agent), Some(there)) => {
-                compared.add(id, &agent, entry.stopped.is_some(), there);
+                compared.add(session.note, id, &agent, entry.stopped.is_some(), there);
             }
         }
     }
     let unstated = there.into_values().filter(|agent| !agent.deleting);
     compared.unstated = unstated.map(|agent| agent.name).collect();
     Ok(compared)
-}
-
-/// Compares the fleets of manifests with those of the cluster.
-pub async fn compare(client: &Client, stated: &[Stated]) -> Result<Vec<Compared>> {
-    let mut all = Vec::with_capacity(stated.len());
-    for fleet in stated {
-        all.push(compare_one(client, fleet).await?);
-    }
-    if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.stored_paths.is_empty()) {
-        crate::commands::models::check_stored_paths_known(client).await?;
-    }
-    if all.iter().flat_map(Compared::specs).any(|(_, spec)| !spec.open_ports.is_empty()) {
-        crate::commands::models::check_open_ports_known(client).await?;
-    }
-    for compared in &all {
-        crate::commands::routes::check_options_known(client, &compared.fleet).await?;
-        crate::commands::bounds::check_known(client, &compared.fleet).await?;
-    }
-    if all.iter().any(|it| {
-        crate::commands::budgets::needs_bills(Some(&it.fleet), it.specs().map(|(_, spec)| spec))
-    }) {
-        crate::commands::models::check_bills_known(client).await?;
-    }
-    if all.iter().any(Compared::needs_new_leader) {
-        check_known(client).await?;
-    }
-    Ok(all)
 }
 
 #[cfg(test)]
@@ -238,7 +226,7 @@ mod tests {
         let there = agent(spec("exec", Class::Strict, 4), DesiredState::Running);
         let mut compared = Compared::default();
         let mut add = |id: &str, stated| {
-            compared.add(id, &agent(stated, DesiredState::Running), false, there.clone());
+            compared.add(&drop, id, &agent(stated, DesiredState::Running), false, there.clone());
         };
         add("same", spec("exec", Class::Strict, 0));
         add("other", spec("openclaw", Class::Pinned, 8));
@@ -252,9 +240,9 @@ mod tests {
         let stated = agent(AgentSpec::default(), DesiredState::Running);
         let there = agent(AgentSpec::default(), DesiredState::Stopped);
         let mut compared = Compared::default();
-        compared.add("a", &stated, false, there.clone());
+        compared.add(&drop, "a", &stated, false, there.clone());
         assert!(compared.switched.is_empty());
-        compared.add("a", &stated, true, there);
+        compared.add(&drop, "a", &stated, true, there);
         assert_eq!(compared.switched[0].1, DesiredState::Running);
     }
 }

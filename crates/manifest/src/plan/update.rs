@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{is_unanswered, lookup::display_agent, request_id};
 use fleet_proto::{
-    error::reason,
+    later_fields::API_VERSION,
     v1::{
         Agent, Change, ChangeEffect, Fleet, UpdateFleetAndAgentsRequest,
         UpdateFleetAndAgentsResponse, change_service_client::ChangeServiceClient,
@@ -13,15 +13,14 @@ use fleet_proto::{
 };
 use fleet_types::limits::{AGENTS_PER_PLAN_MAX, MESSAGE_BYTES_MAX};
 use prost::Message as _;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::diff::Compared;
 use crate::{
-    client::request_id,
-    commands::change::{effect::words, follow::Followed},
-    exit::{self, Refused},
-    keys::{key_of, message},
-    lookup::display_agent,
+    keys::key_of,
+    refusal::{Refusal, why},
+    session::Session,
+    words::effect::words,
 };
 
 /// Most bytes by which a message grows for each agent, beside the agent itself.
@@ -34,7 +33,7 @@ pub struct Update {
     pub fleet_fields: Vec<String>,
     /// Effects on agents, by their resource names.
     pub effects: BTreeMap<String, ChangeEffect>,
-    /// Earlier changes that still have values of the manifest, and that the manifest does not correct.
+    /// Earlier changes that still have values of the manifest, and that it does not correct.
     pub unfinished: Vec<Change>,
 }
 
@@ -65,7 +64,7 @@ fn parts<'a>(compared: &Compared, agents: impl Iterator<Item = &'a Agent>) -> Ve
 }
 
 async fn call(
-    client: &Client,
+    session: &Session<'_>,
     request: UpdateFleetAndAgentsRequest,
 ) -> Result<UpdateFleetAndAgentsResponse, Status> {
     let update = |channel| {
@@ -75,7 +74,7 @@ async fn call(
         let request = request.clone();
         async move { service.update_fleet_and_agents(request).await }
     };
-    client.call(update).await
+    session.client.call(update).await
 }
 
 fn request(compared: &Compared, mut agents: Vec<Agent>) -> UpdateFleetAndAgentsRequest {
@@ -87,34 +86,23 @@ fn request(compared: &Compared, mut agents: Vec<Agent>) -> UpdateFleetAndAgentsR
         fleet: Some(fleet),
         agents,
         request_id: request_id(),
+        api_version: API_VERSION,
         ..UpdateFleetAndAgentsRequest::default()
     }
-}
-
-/// Returns the message of a refusal with its stable reason.
-pub(super) fn why(status: &Status) -> String {
-    let why = match status.code() {
-        Code::Unimplemented => {
-            "the node that leads runs an older version: upgrade it first".to_owned()
-        }
-        _ => message(status),
-    };
-    let reason = reason(status).unwrap_or_else(|| format!("{:?}", status.code()));
-    format!("{why} [{reason}]")
 }
 
 /// Asks the cluster what a manifest would change, without changing anything.
 ///
 /// # Errors
 /// When the cluster refuses a definition, or does not answer.
-pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Update, Status> {
+pub(crate) async fn rehearse(session: &Session<'_>, compared: &Compared) -> Result<Update, Status> {
     let mut update = Update::default();
     for agents in parts(compared, compared.existing.iter()) {
         let request =
             UpdateFleetAndAgentsRequest { validate_only: true, ..request(compared, agents) };
         let named: BTreeSet<String> = request.agents.iter().map(|it| it.name.clone()).collect();
-        let answer = call(client, request).await?;
-        crate::output::warn(&answer.warnings);
+        let answer = call(session, request).await?;
+        session.warn(&answer.warnings);
         update.fleet_fields = answer.fleet_fields;
         let is_known = |new: &Change| update.unfinished.iter().any(|it| it.number == new.number);
         let new: Vec<Change> = answer.unfinished.into_iter().filter(|it| !is_known(it)).collect();
@@ -129,45 +117,49 @@ pub(super) async fn rehearse(client: &Client, compared: &Compared) -> Result<Upd
     Ok(update)
 }
 
-/// Changes a fleet and its agents. Returns the changes that bring the agents their new definitions.
+/// Changes a fleet and its agents. Returns the numbers of the changes that this begins.
 ///
 /// # Errors
 /// When the cluster refuses a definition, or does not answer.
-pub(super) async fn carry_out(
-    client: &Client,
+pub(crate) async fn carry_out(
+    session: &Session<'_>,
     compared: &Compared,
     at_once: u32,
     trial_seconds: u32,
-) -> Result<Vec<Followed>> {
+) -> Result<Vec<u64>> {
     let mut begun = Vec::new();
     let Update { fleet_fields, effects, .. } = &compared.update;
     let changed = compared.existing.iter().filter(|agent| effects.contains_key(&agent.name));
     for agents in parts(compared, changed) {
         let request =
             UpdateFleetAndAgentsRequest { at_once, trial_seconds, ..request(compared, agents) };
-        let answer = call(client, request).await.map_err(|it| interrupted(&it, &compared.name))?;
+        let answer = call(session, request).await.map_err(|it| interrupted(&it, &compared.name))?;
         if !answer.effects.is_empty() {
-            begun.push(Followed::new(&compared.name, answer.change_number));
+            begun.push(answer.change_number);
         }
     }
     if !fleet_fields.is_empty() {
         let keys: Vec<String> = fleet_fields.iter().map(|field| key_of(field)).collect();
-        eprintln!("fleet {} changed: {}", compared.name, keys.join(", "));
+        session.progress(format!("fleet {} changed: {}", compared.name, keys.join(", ")));
     }
     for effect in effects.values() {
-        eprintln!("agent {} changes: {}", display_agent(&effect.agent), words(effect));
+        session.progress(format!(
+            "agent {} changes: {}",
+            display_agent(&effect.agent),
+            words(effect)
+        ));
     }
     Ok(begun)
 }
 
 /// Explains why a call failed, and what it may have changed.
-fn interrupted(status: &Status, fleet: &str) -> Refused {
-    let outcome = match exit::is_unanswered(status) {
+fn interrupted(status: &Status, fleet: &str) -> Refusal {
+    let outcome = match is_unanswered(status) {
         true => format!("it is unknown whether fleet {fleet} was changed"),
         false => format!("fleet {fleet} was not changed, or only some of its agents"),
     };
     let text = format!("{}\n{outcome}; apply again, which does only what is left", why(status));
-    Refused { text, exit: exit::code_of(&status.clone().into()) }
+    Refusal::after(status, text)
 }
 
 #[cfg(test)]

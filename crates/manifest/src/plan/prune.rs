@@ -1,34 +1,33 @@
 //! The option `--prune`, which deletes agents and schedules that the manifests do not name.
 
-use std::{collections::BTreeSet, time::Duration};
-
 use anyhow::Result;
-use fleet_client::Client;
-use fleet_proto::resource::shortened;
-
-use super::{delete, diff::Compared, schedules};
-use crate::{
-    commands::change::follow::Follow,
-    exit::Refused,
-    lookup::display_agent,
-    output::{number_of, some_of},
+use fleet_client::{Client, call, lookup::display_agent, request_id};
+use fleet_proto::{
+    resource::shortened,
+    v1::{BatchDeleteAgentsRequest, agent_service_client::AgentServiceClient},
 };
+use fleet_text::words::{number_of, some_of};
+use fleet_types::limits::AGENTS_PER_CALL_MAX;
+use tonic::{Code, Status};
+
+use super::{diff::Compared, schedules};
+use crate::{refusal::Refusal, session::Session};
 
 /// Returns the number of agents and schedules that exist in the fleets and that the manifests do
 /// not name.
-pub(super) fn count(compared: &[Compared]) -> usize {
+pub(crate) fn count(compared: &[Compared]) -> usize {
     compared.iter().map(|it| it.unstated.len() + it.schedules.unstated.len()).sum()
 }
 
 /// Returns that number in words, like `2 agents and 1 schedule`.
-pub(super) fn counted(compared: &[Compared]) -> String {
+pub(crate) fn counted(compared: &[Compared]) -> String {
     let counts = [(names(compared).len(), "agent"), (schedules_of(compared).count(), "schedule")];
     let known = counts.into_iter().filter(|(count, _)| *count > 0);
     known.map(|(count, thing)| number_of(count, thing)).collect::<Vec<_>>().join(" and ")
 }
 
 /// Returns the first names of those agents and schedules.
-pub(super) fn shown(compared: &[Compared]) -> String {
+pub(crate) fn shown(compared: &[Compared]) -> String {
     let agents = compared.iter().flat_map(|it| &it.unstated).map(|name| display_agent(name));
     let schedules = schedules_of(compared).map(|name| format!("schedule {}", shortened(name)));
     some_of(&agents.chain(schedules).collect::<Vec<_>>())
@@ -45,7 +44,7 @@ fn names(compared: &[Compared]) -> Vec<String> {
 /// Fails unless the user named the right number of agents.
 ///
 /// Without any such agent every number is right, so that the same command can be repeated.
-pub(super) fn check(compared: &[Compared], expected: Option<usize>) -> Result<(), Refused> {
+pub(crate) fn check(compared: &[Compared], expected: Option<usize>) -> Result<(), Refusal> {
     let there = count(compared);
     if there == 0 || expected.is_none_or(|expected| expected == there) {
         return Ok(());
@@ -57,33 +56,32 @@ pub(super) fn check(compared: &[Compared], expected: Option<usize>) -> Result<()
         counted(compared),
         shown(compared)
     );
-    Err(Refused { text, exit: 5 })
+    Err(Refusal::new(Code::FailedPrecondition, "PRUNE_COUNT_WRONG", text))
 }
 
 /// Asks the cluster to delete the schedules and agents that the manifests do not name. Returns the
 /// names of the agents.
-pub(super) async fn ask(client: &Client, compared: &[Compared]) -> Result<Vec<String>> {
-    schedules::delete(client, schedules_of(compared)).await?;
+pub(crate) async fn ask(session: &Session<'_>, compared: &[Compared]) -> Result<Vec<String>> {
+    let unstated: Vec<String> = schedules_of(compared).cloned().collect();
+    schedules::delete(session, &unstated).await?;
     let names = names(compared);
-    delete::ask(client, &names).await?;
+    delete_agents(session.client, &names).await?;
     for name in &names {
-        eprintln!("agent {} is being deleted; its HOME stays on the disk", display_agent(name));
+        session.progress(format!(
+            "agent {} is being deleted; its HOME stays on the disk",
+            display_agent(name)
+        ));
     }
     Ok(names)
 }
 
-/// Waits until deleted agents are gone.
-pub(super) async fn wait(
-    client: &Client,
-    compared: &[Compared],
-    names: &[String],
-    follow: Follow,
-) -> Result<()> {
-    if names.is_empty() || follow.no_wait {
-        return Ok(());
+/// Asks the cluster to delete agents, which then stop.
+pub async fn delete_agents(client: &Client, names: &[String]) -> Result<(), Status> {
+    for names in names.chunks(AGENTS_PER_CALL_MAX) {
+        let request = BatchDeleteAgentsRequest { names: names.to_vec(), request_id: request_id() };
+        call!(client, AgentServiceClient::batch_delete_agents, request).await?;
     }
-    let fleets: BTreeSet<&str> = compared.iter().map(|it| it.name.as_str()).collect();
-    delete::wait_gone(client, &fleets, names, Duration::from_secs(follow.timeout)).await
+    Ok(())
 }
 
 #[cfg(test)]
@@ -103,7 +101,7 @@ mod tests {
             let refused = check(&fleets, Some(wrong)).unwrap_err();
             assert!(refused.text.contains("f/a, f/b, f/c"), "{refused}");
             assert!(refused.text.contains("--prune 3"), "{refused}");
-            assert_eq!(refused.exit, 5);
+            assert_eq!(refused.code, Code::FailedPrecondition);
         }
     }
 }

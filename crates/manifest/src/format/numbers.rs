@@ -55,7 +55,8 @@ fn search(node: &Node, key: &str, in_config: bool, quoted: &Quoted<'_>, found: &
                 return;
             }
             let warning = format!(
-                "line {}: {key}: {typed} is read as a text; write {number} for a number, or put {typed} in quotes",
+                "line {}: {key}: {typed} is read as a text; write {number} for a number, or put \
+                 {typed} in quotes",
                 node.line
             );
             // An anchor repeats its values.

@@ -1,96 +1,26 @@
-//! The key `schedules` of fleets.
+//! Compares the key `schedules` of fleets with the cluster, and carries the differences out.
 //!
 //! A fleet without this key keeps its schedules, and the commands do not ask the cluster for them.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{is_unanswered, request_id};
 use fleet_proto::{
+    later_fields::API_VERSION,
     resource::shortened,
-    v1::{Schedule, SetScheduleRequest, SetScheduleResponse},
+    v1::{Schedule, SetScheduleRequest, SetScheduleResponse, manifest_step::Kind},
 };
-use fleet_text::amount;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use fleet_text::words::last;
 use tonic::{Code, Status};
 
-use super::{
-    Stated, diff::Compared, file::FleetEntry, lines::Line, parts::is_default, update::why,
-};
+use super::{diff::Compared, lines::Line};
 use crate::{
-    client::request_id,
-    commands::schedule::{self, recipient, span},
-    exit::{REFUSED, Refused, code_of, is_unanswered},
-    output::{duration, last},
+    format::{FleetEntry, Stated, schedules::ScheduleEntry},
+    refusal::{Refusal, why},
+    schedule::{self, recipient, span},
+    session::Session,
 };
-
-/// Longest delay of a missed time unless a schedule states one, in seconds.
-const CATCH_UP_S: u64 = 3_600;
-/// Most attempts unless a schedule states a number.
-const ATTEMPTS: u32 = 3;
-/// Longest time for one attempt unless a schedule states a time, in seconds.
-const ATTEMPT_S: u64 = 3_600;
-
-/// A schedule in a manifest.
-#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct ScheduleEntry {
-    /// An agent of the fleet, or a group.
-    agent: String,
-    cron: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    zone: String,
-    text: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    session: String,
-    #[serde(default, skip_serializing_if = "is_default")]
-    allow_overlap: bool,
-    #[serde(default, deserialize_with = "stated_seconds", serialize_with = "written_seconds")]
-    #[serde(skip_serializing_if = "is_default")]
-    catch_up: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    attempts: Option<u32>,
-    #[serde(default, deserialize_with = "stated_seconds", serialize_with = "written_seconds")]
-    #[serde(skip_serializing_if = "is_default")]
-    attempt_timeout: Option<u64>,
-    /// Absent if the manifest does not say whether the schedule should fire.
-    #[serde(default, skip_serializing_if = "is_default")]
-    paused: Option<bool>,
-    /// Line of the schedule in the file.
-    #[serde(skip)]
-    pub(super) line: Option<usize>,
-}
-
-fn stated_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    amount::seconds(from).map(Some)
-}
-
-#[allow(clippy::ref_option, reason = "serde passes a reference to the field")]
-fn written_seconds<S: Serializer>(seconds: &Option<u64>, to: S) -> Result<S::Ok, S::Error> {
-    seconds.map(duration).serialize(to)
-}
-
-impl From<Schedule> for ScheduleEntry {
-    fn from(schedule: Schedule) -> Self {
-        let catch_up = schedule.catch_up.and_then(|it| u64::try_from(it.seconds).ok());
-        Self {
-            agent: schedule.recipient,
-            cron: schedule.cron,
-            zone: schedule.zone,
-            text: schedule.text,
-            session: schedule.session,
-            allow_overlap: schedule.allow_overlap,
-            catch_up: catch_up.filter(|seconds| *seconds != CATCH_UP_S),
-            attempts: Some(schedule.attempts_max).filter(|it| ![0, ATTEMPTS].contains(it)),
-            attempt_timeout: schedule
-                .attempt_timeout
-                .and_then(|it| u64::try_from(it.seconds).ok())
-                .filter(|seconds| *seconds != ATTEMPT_S),
-            paused: schedule.paused.then_some(true),
-            line: None,
-        }
-    }
-}
 
 /// A schedule that is new, or that differs from the schedule in the cluster.
 struct Changed {
@@ -110,14 +40,19 @@ pub struct Schedules {
 }
 
 async fn set(
-    client: &Client,
+    session: &Session<'_>,
     schedule: &Schedule,
     validate_only: bool,
 ) -> Result<SetScheduleResponse, Status> {
     let schedule = Some(schedule.clone());
-    let request =
-        SetScheduleRequest { schedule, validate_only, only_new: false, request_id: request_id() };
-    schedule::set(client, request).await
+    let request = SetScheduleRequest {
+        schedule,
+        validate_only,
+        only_new: false,
+        request_id: request_id(),
+        api_version: API_VERSION,
+    };
+    schedule::set(session.client, request).await
 }
 
 /// Returns the keys in which two schedules differ.
@@ -142,7 +77,7 @@ fn differences(stated: &Schedule, there: &Schedule) -> String {
 
 /// A fleet whose schedules are compared.
 struct Comparison<'a> {
-    client: &'a Client,
+    session: &'a Session<'a>,
     fleet: &'a str,
     /// Names of the agents that the fleet will have.
     agents: Vec<&'a str>,
@@ -174,8 +109,8 @@ impl Comparison<'_> {
             attempt_timeout: entry.attempt_timeout.map(span),
             ..Schedule::default()
         };
-        let answer = set(self.client, &schedule, true).await?;
-        schedule::warn(self.fleet, id, &answer);
+        let answer = set(self.session, &schedule, true).await?;
+        schedule::warn(self.session.note, self.fleet, id, &answer);
         // The dry run cannot know the agents that the manifest creates and deletes.
         if !self.agents.iter().any(|name| name.parse().is_ok_and(|name| group.contains(&name))) {
             let text = format!(
@@ -184,7 +119,7 @@ impl Comparison<'_> {
                 group.pattern()
             );
             anyhow::ensure!(!answer.changed, text);
-            eprintln!("warning: schedule {}/{id}: {text}", self.fleet);
+            self.session.note(format!("warning: schedule {}/{id}: {text}", self.fleet));
         }
         let is_paused = there.as_ref().is_some_and(|there| there.paused);
         if let Some(paused) = entry.paused.filter(|paused| *paused != is_paused) {
@@ -204,20 +139,20 @@ impl Comparison<'_> {
 }
 
 /// Compares the schedules of a fleet with those in the cluster. Returns all refusals beside them.
-pub(super) async fn rehearse(
-    client: &Client,
+pub(crate) async fn rehearse(
+    session: &Session<'_>,
     stated: &Stated,
     compared: &Compared,
     is_pruned: bool,
-) -> Result<(Schedules, Vec<Refused>)> {
+) -> Result<(Schedules, Vec<Refusal>)> {
     let Some(entries) = &stated.entry.schedules else { return Ok(Default::default()) };
     let there = match compared.exists {
-        true => schedule::list(client, Some(&stated.name)).await?.schedules,
+        true => schedule::list(session.client, Some(&stated.name)).await?.schedules,
         false => Vec::new(),
     };
     let kept = compared.unstated.iter().filter(|_| !is_pruned).map(|name| last(name));
     let mut comparison = Comparison {
-        client,
+        session,
         fleet: &stated.name,
         agents: stated.entry.agents.keys().map(String::as_str).chain(kept).collect(),
         there: there.into_iter().map(|it| (last(&it.name).to_owned(), it)).collect(),
@@ -235,7 +170,7 @@ pub(super) async fn rehearse(
         };
         let line = entry.line.map(|line| format!(", line {line}")).unwrap_or_default();
         let text = format!("{}{line}: schedule {}/{id}: {why}", stated.file, stated.name);
-        refusals.push(Refused { text, exit: code_of(&error) });
+        refusals.push(Refusal { text, ..Refusal::of(&error) });
     }
     let unstated = comparison.there.into_values().map(|it| it.name).collect();
     Ok((Schedules { unstated, ..comparison.result }, refusals))
@@ -243,54 +178,56 @@ pub(super) async fn rehearse(
 
 impl Schedules {
     /// Returns whether all schedules that the manifest names are as it states them.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.changed.is_empty() && self.switched.is_empty()
     }
 
     /// Returns a line for each schedule that is created, changed, paused or resumed.
-    pub(super) fn lines(&self) -> impl Iterator<Item = Line> + '_ {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = Line> + '_ {
         let changed = self.changed.iter().map(|it| {
-            let what = if it.existed { "update schedule" } else { "create schedule" };
+            let what = if it.existed { Kind::UpdateSchedule } else { Kind::CreateSchedule };
             Line::new(what, shortened(&it.schedule.name), it.detail.clone())
         });
         changed.chain(self.switched.iter().map(|(name, paused)| {
-            let what = if *paused { "pause schedule" } else { "resume schedule" };
+            let what = if *paused { Kind::PauseSchedule } else { Kind::ResumeSchedule };
             Line::new(what, shortened(name), "as the file states".into())
         }))
     }
 
     /// Makes the schedules as the manifest states them.
-    pub(super) async fn carry_out(&self, client: &Client) -> Result<()> {
+    pub(crate) async fn carry_out(&self, session: &Session<'_>) -> Result<()> {
         let interrupted = |name: &str, status: Status| {
             let text = format!(
                 "schedule {}: {}\napply again, which does only what is left",
                 shortened(name),
                 why(&status)
             );
-            Refused { text, exit: code_of(&status.into()) }
+            Refusal::after(&status, text)
         };
         for Changed { schedule, existed, detail } in &self.changed {
-            set(client, schedule, false).await.map_err(|it| interrupted(&schedule.name, it))?;
+            set(session, schedule, false).await.map_err(|it| interrupted(&schedule.name, it))?;
             let done = if *existed { "changed:" } else { "created," };
-            eprintln!("schedule {} {done} {detail}", shortened(&schedule.name));
+            session.progress(format!("schedule {} {done} {detail}", shortened(&schedule.name)));
         }
         for (name, paused) in &self.switched {
-            schedule::pause(client, name, !paused).await.map_err(|it| interrupted(name, it))?;
-            eprintln!(
+            schedule::pause(session.client, name, !paused)
+                .await
+                .map_err(|it| interrupted(name, it))?;
+            session.progress(format!(
                 "schedule {} {}",
                 shortened(name),
                 if *paused { "paused" } else { "resumed" }
-            );
+            ));
         }
         Ok(())
     }
 }
 
 /// Deletes schedules by their resource names.
-pub(super) async fn delete(client: &Client, names: impl Iterator<Item = &String>) -> Result<()> {
+pub async fn delete(session: &Session<'_>, names: &[String]) -> Result<()> {
     for name in names {
-        match schedule::delete(client, name).await {
-            Ok(_) => eprintln!("schedule {} deleted", shortened(name)),
+        match schedule::delete(session.client, name).await {
+            Ok(_) => session.progress(format!("schedule {} deleted", shortened(name))),
             // Somebody else has deleted the schedule meanwhile.
             Err(status) if status.code() == Code::NotFound => {}
             Err(status) => return Err(status.into()),
@@ -300,27 +237,28 @@ pub(super) async fn delete(client: &Client, names: impl Iterator<Item = &String>
 }
 
 /// Returns the resource names of the schedules that exist and that a manifest states.
-pub(super) async fn existing(client: &Client, stated: &Stated) -> Result<Vec<String>> {
+pub async fn existing(session: &Session<'_>, stated: &Stated) -> Result<Vec<String>> {
     let Some(entries) = &stated.entry.schedules else { return Ok(Vec::new()) };
-    let there = listed(client, Some(&stated.name)).await?.into_iter().map(|it| it.name);
+    let there = listed(session, Some(&stated.name)).await?.into_iter().map(|it| it.name);
     Ok(there.filter(|name| entries.contains_key(last(name))).collect())
 }
 
 /// Returns the schedules of all fleets or of one. A cluster of an older version has none.
-async fn listed(client: &Client, fleet: Option<&str>) -> Result<Vec<Schedule>, Status> {
-    match schedule::list(client, fleet).await {
+async fn listed(session: &Session<'_>, fleet: Option<&str>) -> Result<Vec<Schedule>, Status> {
+    match schedule::list(session.client, fleet).await {
         Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
         all => Ok(all?.schedules),
     }
 }
 
 /// Adds their schedules to the fleets of an export.
-pub(super) async fn export(
-    client: &Client,
+pub(crate) async fn export(
+    session: &Session<'_>,
     fleets: &mut BTreeMap<String, FleetEntry>,
 ) -> Result<()> {
     let only = fleets.keys().next().filter(|_| fleets.len() == 1);
-    let all = listed(client, only.map(String::as_str)).await?;
+    let all = listed(session, only.map(String::as_str)).await?;
+    all.iter().try_for_each(|schedule| session.count(schedule))?;
     add_all(all, fleets)
 }
 
@@ -334,7 +272,7 @@ fn add_all(all: Vec<Schedule>, fleets: &mut BTreeMap<String, FleetEntry>) -> Res
                 "an export needs the role deployer, because it has the prompt of schedule {name} \
                  [NOT_ALLOWED]"
             );
-            return Err(Refused { text, exit: REFUSED }.into());
+            return Err(Refusal::new(Code::PermissionDenied, "NOT_ALLOWED", text).into());
         }
         fleet.schedules.get_or_insert_default().insert(id.into(), schedule.into());
     }
@@ -344,6 +282,7 @@ fn add_all(all: Vec<Schedule>, fleets: &mut BTreeMap<String, FleetEntry>) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::schedules::CATCH_UP_S;
 
     fn nightly() -> Schedule {
         Schedule {

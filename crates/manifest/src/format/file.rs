@@ -1,9 +1,6 @@
 //! The format of a manifest, which `plan` and `apply` read and `export` writes.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    path::Path,
-};
+use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Result, anyhow, bail};
 use fleet_proto::convert::{api, bounds::default_limits};
@@ -11,25 +8,22 @@ use fleet_proto::v1::{
     Agent, AgentSpec, Fleet, HomePolicy, ResourceLimits, agent::DesiredState, agent_spec::Class,
 };
 use fleet_text::{Text, TextError, amount};
-use fleet_types::limits::MANIFEST_BYTES_MAX;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{
+    bounds::BoundsEntry,
+    choices::{NetworkEntry, RepeatsEntry, idle, idle_name, network, network_name},
     count, documents,
     files::{Entries, Files},
     home,
     limits::Totals,
     parts::{Limits, Wants, is_default, stated, stated_texts, stated_tokens, texts},
+    prices::{Price, read_cost, stated_cost},
+    routes::Route,
     schedules::ScheduleEntry,
 };
-use crate::commands::{
-    bounds::{BoundsEntry, NetworkEntry},
-    budgets::{Price, read_cost, stated_cost},
-    idle::{idle, idle_name},
-    models::{network, network_name},
-    routes::Route,
-};
+use crate::session::Note;
 
 /// A manifest.
 #[derive(Default, Deserialize, Serialize)]
@@ -40,26 +34,23 @@ pub struct File {
 }
 
 impl File {
-    /// Reads a manifest; `-` is standard input.
-    ///
-    /// # Errors
-    /// When the file cannot be read or is no manifest. The message names the file and the line.
-    pub(super) fn read(path: &Path, totals: &mut Totals) -> Result<Self, TextError> {
-        Self::parse_beside(&Text::read(path, MANIFEST_BYTES_MAX)?, totals)
-    }
-
     /// Reads a single manifest from its text.
     #[cfg(test)]
     pub fn parse(text: &Text) -> Result<Self, TextError> {
-        Self::parse_beside(text, &mut Totals::default())
+        Self::parse_beside(text, &mut Totals::new(super::Limits::OF_COMMAND), &drop)
     }
 
     /// Reads a manifest that counts together with the manifests in `totals`.
-    fn parse_beside(text: &Text, totals: &mut Totals) -> Result<Self, TextError> {
+    pub(super) fn parse_beside(
+        text: &Text,
+        totals: &mut Totals,
+        note: Note<'_>,
+    ) -> Result<Self, TextError> {
+        totals.limits.check_marks(text)?;
         let mut decoded = Vec::new();
-        let documents = documents::read(text)?;
+        let documents = documents::read(text, totals.limits.values)?;
         for warning in super::numbers::warnings(text, &documents) {
-            eprintln!("{warning}");
+            note(warning);
         }
         for document in documents {
             let file: Self = document.decode()?;
@@ -139,18 +130,20 @@ pub struct FleetEntry {
     #[serde(skip_serializing_if = "is_default")]
     callers: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) files: Option<Files>,
+    chat_repeats: Option<RepeatsEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) files: Option<Files>,
     /// Files that several agents name.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) file_sets: BTreeMap<String, Entries>,
+    pub(crate) file_sets: BTreeMap<String, Entries>,
     /// By name.
     pub agents: BTreeMap<String, AgentEntry>,
     /// By name. Absent if the manifest leaves the schedules of the fleet to others.
     #[serde(skip_serializing_if = "is_default")]
-    pub(super) schedules: Option<BTreeMap<String, ScheduleEntry>>,
+    pub(crate) schedules: Option<BTreeMap<String, ScheduleEntry>>,
     /// Lines of the agents in the file.
     #[serde(skip)]
-    pub(super) lines: BTreeMap<String, usize>,
+    pub(crate) lines: BTreeMap<String, usize>,
 }
 
 /// An agent, or several that are alike.
@@ -164,11 +157,13 @@ pub struct AgentEntry {
     /// Version of the runtime. If it is absent, an existing agent keeps its version.
     #[serde(default, skip_serializing_if = "is_default")]
     version: String,
-    /// Number of agents for which the entry stands. [`File::read`] replaces such an entry.
+    /// Number of agents for which the entry stands. Reading replaces such an entry.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) count: Option<u32>,
-    #[serde(default, skip_serializing_if = "is_default")]
-    config: Map<String, Value>,
+    pub(crate) count: Option<u32>,
+    /// Held as JSON, because a tree takes many times the memory, once for each agent of a `count`.
+    #[serde(default, deserialize_with = "read_config", serialize_with = "write_config")]
+    #[serde(skip_serializing_if = "is_default")]
+    config: String,
     #[serde(default, skip_serializing_if = "is_default")]
     command: Vec<String>,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
@@ -182,7 +177,7 @@ pub struct AgentEntry {
     #[serde(default, skip_serializing_if = "is_default")]
     secrets: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) files: Option<Files>,
+    pub(crate) files: Option<Files>,
     /// Numbers of the ports that answer requests from outside the cluster, by path.
     #[serde(default, skip_serializing_if = "is_default")]
     public_paths: BTreeMap<String, u32>,
@@ -225,7 +220,7 @@ pub struct AgentEntry {
     home: Option<HomePolicy>,
     /// Absent if the manifest does not say whether the agent should run.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) stopped: Option<bool>,
+    pub(crate) stopped: Option<bool>,
 }
 
 fn text(config: &Map<String, Value>) -> String {
@@ -237,10 +232,18 @@ pub fn config(text: &str) -> Map<String, Value> {
     serde_json::from_str(text).unwrap_or_default()
 }
 
+fn read_config<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Map::deserialize(from).map(|config| text(&config))
+}
+
+fn write_config<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
+    config(text).serialize(to)
+}
+
 /// Returns the configuration that a manifest states. Keeps the present text if both mean the same,
 /// because the cluster compares texts.
-pub(super) fn same_text(stated: &mut String, present: &str) {
-    if config(stated) == config(present) {
+pub(crate) fn same_text(stated: &mut String, present: &str) {
+    if stated != present && config(stated) == config(present) {
         present.clone_into(stated);
     }
 }
@@ -255,6 +258,7 @@ impl FleetEntry {
             revision: 0,
             home: self.home.or(present.home),
             bounds: self.bounds.map(Into::into).or(present.bounds),
+            chat_repeats: self.chat_repeats.map_or(present.chat_repeats, |it| it.0.into()),
             network: self.network.map_or(present.network, |it| it.0),
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
@@ -321,6 +325,7 @@ impl From<Fleet> for FleetEntry {
             calls_per_minute: stated(fleet.calls_per_minute),
             prices: stated(fleet.prices.into_iter().map(|(name, it)| (name, it.into())).collect()),
             callers: stated(fleet.callers),
+            chat_repeats: stated(RepeatsEntry(fleet.chat_repeats.try_into().unwrap_or_default())),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
             file_sets: BTreeMap::new(),
@@ -347,6 +352,13 @@ const SET_BY_HOST: [&str; 10] = [
 ];
 
 impl AgentEntry {
+    /// Returns the size of the texts that the entry has and its specification lacks, in bytes.
+    pub(super) fn bytes_beside_spec(&self) -> usize {
+        let set_name = if let Some(Files::Text(name)) = &self.files { name.len() } else { 0 };
+        let spaces = |text: &String| text.len() - text.trim().len();
+        set_name + spaces(&self.model) + spaces(&self.network) + spaces(&self.idle)
+    }
+
     /// Removes the variables that the host sets for each agent, and returns their names.
     ///
     /// OpenClaw's variables are free for agents of other runtimes.
@@ -376,12 +388,12 @@ impl AgentEntry {
             runtime: self.runtime.clone(),
             description: self.description.clone(),
             version: self.version.clone(),
-            config_json: text(&self.config),
+            config_json: self.config.clone(),
             command: self.command.clone(),
             environment: self.environment.clone(),
             secret_environment: self.secret_environment.clone(),
             secrets: self.secrets.clone(),
-            // `Sets::read` gives the digest.
+            // `Contents` has the digest.
             files: None,
             public_paths: self.public_paths.clone(),
             stored_paths: self.stored_paths.clone(),
@@ -442,7 +454,7 @@ impl From<Agent> for AgentEntry {
             // A manifest that is applied later must not take agents back to an older version.
             version: String::new(),
             count: None,
-            config: config(&spec.config_json),
+            config: text(&config(&spec.config_json)),
             command: spec.command,
             environment: spec.environment,
             secret_environment: spec.secret_environment,
@@ -683,6 +695,7 @@ fleets:
     limits: {memory_bytes: 1, home_bytes: 2}
     secrets: [hook, openai]
     callers: [dev, shop]
+    chat_repeats: never
     environment: {TZ: UTC}
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}

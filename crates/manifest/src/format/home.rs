@@ -2,17 +2,14 @@
 
 use std::fmt;
 
-use clap::ValueEnum;
 use fleet_proto::v1::{HomePolicy, home_policy::Mode};
-use fleet_text::amount;
+use fleet_text::{
+    amount,
+    words::{duration, short},
+};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, MapAccess, Visitor, value::MapAccessDeserializer},
-};
-
-use crate::{
-    commands::placement::HomeMode,
-    output::{duration, short},
 };
 
 /// The key as a map.
@@ -30,8 +27,12 @@ fn written<S: Serializer>(seconds: &u64, to: S) -> Result<S::Ok, S::Error> {
 }
 
 fn parse(mode: &str) -> Result<Mode, String> {
-    let unknown = |_| format!("{mode:?} is no rule for a HOME: use follow, exact or local");
-    HomeMode::from_str(mode, false).map(Mode::from).map_err(unknown)
+    match mode {
+        "follow" => Ok(Mode::Follow),
+        "exact" => Ok(Mode::Exact),
+        "local" => Ok(Mode::Local),
+        _ => Err(format!("{mode:?} is no rule for a HOME: use follow, exact or local")),
+    }
 }
 
 struct Either;

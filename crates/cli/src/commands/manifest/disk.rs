@@ -1,0 +1,62 @@
+//! Reads the files that a manifest names from the user's disk.
+
+use std::{fs, io::Read, os::unix::fs::PermissionsExt, path::Path};
+
+use anyhow::{Context as _, Result, ensure};
+use fleet_manifest::format::Folder;
+use fleet_proto::v1::ManifestFile;
+use fleet_types::limits::FLEET_FILES_BYTES_MAX;
+use walkdir::WalkDir;
+
+/// The directory of a manifest.
+pub struct Directory<'a>(pub &'a Path);
+
+impl Folder for Directory<'_> {
+    /// Reads a file, or all files of a folder except those of git.
+    fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
+        let reading = |path: &Path| format!("reading {}", path.display());
+        let source = self.0.join(from);
+        // The manifest may name a link. Links further down could lead to files that nobody meant.
+        let source = source.canonicalize().with_context(|| reading(&source))?;
+        let entries = WalkDir::new(&source).sort_by_file_name().into_iter();
+        let mut is_found = false;
+        for entry in entries.filter_entry(|entry| entry.depth() == 0 || entry.file_name() != ".git")
+        {
+            let entry = entry?;
+            if entry.file_type().is_dir() {
+                continue;
+            }
+            let shown = entry.path().display();
+            ensure!(
+                entry.file_type().is_file(),
+                "{shown} is a symbolic link or a special file: put a copy in its place"
+            );
+            let below = entry.path().strip_prefix(&source)?.to_str();
+            let path = below.with_context(|| format!("{shown} needs a name in UTF-8"))?.into();
+            let mut content = Vec::new();
+            let file = fs::File::open(entry.path()).with_context(|| reading(entry.path()))?;
+            let executable = file.metadata()?.permissions().mode() & 0o100 != 0;
+            let read = file.take(FLEET_FILES_BYTES_MAX as u64 + 1).read_to_end(&mut content);
+            read.with_context(|| reading(entry.path()))?;
+            add(ManifestFile { path, content, executable })?;
+            is_found = true;
+        }
+        ensure!(is_found, "{} has no files", source.display());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_and_a_link_in_a_folder_are_named() {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("elsewhere", folder.path().join("link")).unwrap();
+        for (from, expected) in [("none", "No such file"), (".", "link is a symbolic link")] {
+            let error = Directory(folder.path()).read(from, &mut |_| Ok(())).unwrap_err();
+            assert!(format!("{error:#}").contains(expected), "{from}: {error:#}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The key `bounds` of fleets.
+
+use fleet_proto::v1::FleetBounds;
+use fleet_text::amount;
+use serde::{Deserialize, Serialize};
+
+use super::{choices::NetworkEntry, parts::is_default};
+
+/// The bounds of a fleet in a manifest.
+#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct BoundsEntry {
+    #[serde(skip_serializing_if = "is_default")]
+    agents: u32,
+    #[serde(alias = "memory", deserialize_with = "amount::size")]
+    #[serde(skip_serializing_if = "is_default")]
+    memory_bytes: u64,
+    #[serde(deserialize_with = "amount::thousandths_u64", skip_serializing_if = "is_default")]
+    cpu_millis: u64,
+    #[serde(alias = "disk", deserialize_with = "amount::size", skip_serializing_if = "is_default")]
+    disk_bytes: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    priority: i32,
+    #[serde(skip_serializing_if = "is_default")]
+    network: NetworkEntry,
+    #[serde(skip_serializing_if = "is_default")]
+    waiting_tasks: u32,
+}
+
+impl From<BoundsEntry> for FleetBounds {
+    fn from(entry: BoundsEntry) -> Self {
+        let BoundsEntry {
+            agents,
+            memory_bytes,
+            cpu_millis,
+            disk_bytes,
+            priority,
+            network: NetworkEntry(network),
+            waiting_tasks,
+        } = entry;
+        Self { agents, memory_bytes, cpu_millis, disk_bytes, priority, network, waiting_tasks }
+    }
+}
+
+impl From<FleetBounds> for BoundsEntry {
+    fn from(bounds: FleetBounds) -> Self {
+        let FleetBounds {
+            agents,
+            memory_bytes,
+            cpu_millis,
+            disk_bytes,
+            priority,
+            network,
+            waiting_tasks,
+        } = bounds;
+        let network: NetworkEntry = NetworkEntry(network);
+        Self { agents, memory_bytes, cpu_millis, disk_bytes, priority, network, waiting_tasks }
+    }
+}

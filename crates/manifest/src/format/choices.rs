@@ -1,0 +1,93 @@
+//! The words for networks, for the treatment of idle agents and for the repeats of chats.
+
+use fleet_proto::v1::{
+    ChatRepeats,
+    agent_spec::{Idle, Network},
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+
+/// Parses the treatment of an idle agent, and returns its number in the API.
+pub fn idle(text: &str) -> Result<i32, String> {
+    match text.trim().to_lowercase().as_str() {
+        "" | "default" => Ok(Idle::Unspecified.into()),
+        "stay" => Ok(Idle::Stay.into()),
+        "doze" => Ok(Idle::Doze.into()),
+        "sleep" => Ok(Idle::Sleep.into()),
+        _ => Err(format!("idle {text:?}: use stay, doze, sleep or default")),
+    }
+}
+
+/// Returns the name of a treatment; empty for the default of the runtime.
+pub fn idle_name(idle: Idle) -> &'static str {
+    match idle {
+        Idle::Unspecified => "",
+        Idle::Stay => "stay",
+        Idle::Doze => "doze",
+        Idle::Sleep => "sleep",
+    }
+}
+
+/// Parses the name of a network, and returns its number in the API. An empty text is the default.
+pub fn network(text: &str) -> Result<i32, String> {
+    match text.trim().to_lowercase().as_str() {
+        "" => Ok(Network::Unspecified.into()),
+        "all" => Ok(Network::All.into()),
+        "internet" => Ok(Network::Internet.into()),
+        "local" => Ok(Network::Local.into()),
+        _ => Err(format!("network {text:?}: use all, internet or local")),
+    }
+}
+
+/// Returns the name of a network; empty for the default.
+pub fn network_name(network: Network) -> &'static str {
+    match network {
+        Network::Unspecified => "",
+        Network::All => "all",
+        Network::Internet => "internet",
+        Network::Local => "local",
+    }
+}
+
+/// Parses a network of a fleet. The cluster shows `all` as unspecified, so the result does, too.
+pub fn fleet_network(text: &str) -> Result<i32, String> {
+    network(text).map(|it| if NetworkEntry(it).name() == "all" { 0 } else { it })
+}
+
+/// A network of a fleet in a manifest, by its number in the API.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct NetworkEntry(pub i32);
+
+impl NetworkEntry {
+    /// Returns the name of the network; empty for the default.
+    pub fn name(self) -> &'static str {
+        network_name(self.0.try_into().unwrap_or_default())
+    }
+}
+
+impl<'de> Deserialize<'de> for NetworkEntry {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        fleet_network(&String::deserialize(from)?).map(Self).map_err(D::Error::custom)
+    }
+}
+
+impl Serialize for NetworkEntry {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.name())
+    }
+}
+
+/// A fleet's `chat_repeats` in a manifest.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct RepeatsEntry(pub(super) ChatRepeats);
+
+impl<'de> Deserialize<'de> for RepeatsEntry {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        ChatRepeats::from_word(&String::deserialize(from)?).map(Self).map_err(D::Error::custom)
+    }
+}
+
+impl Serialize for RepeatsEntry {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.0.word())
+    }
+}

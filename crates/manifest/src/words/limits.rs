@@ -1,0 +1,138 @@
+//! Describes budgets and bounds, and warns when a definition loosens them or changes a route.
+
+use fleet_proto::{
+    convert::models::parse_route,
+    v1::{self, FleetBounds},
+};
+use fleet_text::words::cores;
+use fleet_types::units::rounded_size;
+
+use crate::{
+    format::{
+        choices::{NetworkEntry, network_name},
+        routes::routes,
+    },
+    session::Note,
+};
+
+/// The limits of an agent or a fleet in words. Each kind of limit has a fixed position.
+#[derive(PartialEq)]
+pub struct Limits {
+    words: [Option<String>; 5],
+    has_cost: bool,
+}
+
+impl Limits {
+    fn new(tokens: [u64; 2], costs: [&str; 2], calls: u32) -> Self {
+        let words: [Option<String>; 5] = [
+            (tokens[0] > 0).then(|| format!("{} tokens a day", tokens[0])),
+            (tokens[1] > 0).then(|| format!("{} tokens a month", tokens[1])),
+            (!costs[0].is_empty()).then(|| format!("{} in money a day", costs[0])),
+            (!costs[1].is_empty()).then(|| format!("{} in money a month", costs[1])),
+            (calls > 0).then(|| format!("{calls} calls a minute")),
+        ];
+        Self { words, has_cost: costs != ["", ""] }
+    }
+
+    /// Returns the limits of a fleet.
+    pub fn of_fleet(fleet: &v1::Fleet) -> Self {
+        let costs: [&str; 2] = [&fleet.cost_per_day, &fleet.cost_per_month];
+        Self::new([fleet.tokens_per_day, fleet.tokens_per_month], costs, fleet.calls_per_minute)
+    }
+
+    /// Returns the limits of an agent.
+    pub fn of_agent(spec: &v1::AgentSpec) -> Self {
+        let costs: [&str; 2] = [&spec.cost_per_day, &spec.cost_per_month];
+        Self::new([spec.tokens_per_day, spec.tokens_per_month], costs, spec.calls_per_minute)
+    }
+
+    /// Returns all limits in one line; empty for no limit.
+    pub fn line(self) -> String {
+        self.words.into_iter().flatten().collect::<Vec<String>>().join(", ")
+    }
+
+    /// Warns of each limit that `owner` is to lose, and explains a first budget in money.
+    fn announce(&self, note: Note<'_>, owner: &str, stated: &Self) {
+        for pair in self.words.iter().zip(&stated.words) {
+            if let (Some(lost), None) = pair {
+                note(format!("warning: {owner} is to lose its budget of {lost}"));
+            }
+        }
+        if stated.has_cost && !self.has_cost {
+            note(format!(
+                "note: with a budget in money, {owner} can call only models with a price; earlier \
+                 calls without a price do not count"
+            ));
+        }
+    }
+}
+
+/// Returns the bounds in words, with the `used` amounts if they are known.
+pub fn bounds_in_words(bounds: FleetBounds, used: Option<FleetBounds>) -> String {
+    let part = |name: &str, of: fn(FleetBounds) -> u64, show: fn(u64) -> String| {
+        let used: String = used.map(|it| format!("{} of ", show(of(it)))).unwrap_or_default();
+        (of(bounds) > 0).then(|| format!("{name} {used}{}", show(of(bounds))))
+    };
+    let parts: [Option<String>; 7] = [
+        part("agents", |it| it.agents.into(), |it| it.to_string()),
+        part("memory", |it| it.memory_bytes, rounded_size),
+        part("cpus", |it| it.cpu_millis, cores),
+        part("disk", |it| it.disk_bytes, rounded_size),
+        part("waiting tasks", |it| it.waiting_tasks.into(), |it| it.to_string()),
+        Some(format!("priority {}", bounds.priority)),
+        (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name())),
+    ];
+    parts.into_iter().flatten().collect::<Vec<String>>().join(", ")
+}
+
+/// Says how the bounds of a fleet are to change.
+fn announce_bounds(note: Note<'_>, fleet: &str, present: &v1::Fleet, stated: &v1::Fleet) {
+    match stated.bounds {
+        new if new == present.bounds => {}
+        Some(new) => {
+            note(format!("fleet {fleet}: the bounds are to become {}", bounds_in_words(new, None)))
+        }
+        None => note(format!("warning: fleet {fleet} is to lose its bounds")),
+    }
+}
+
+/// Warns if an agent is to lose its budget, or to reach more addresses than now.
+pub fn warn_of_lost_limits(
+    note: Note<'_>,
+    agent: &str,
+    fleet: &v1::Fleet,
+    present: &v1::AgentSpec,
+    stated: &v1::AgentSpec,
+) {
+    Limits::of_agent(present).announce(note, &format!("agent {agent}"), &Limits::of_agent(stated));
+    let choices: [i32; 3] =
+        [stated.network, fleet.network, fleet.bounds.map_or(0, |it| it.network)];
+    let new: &str =
+        choices.into_iter().find(|it| *it != 0).map_or("all", |it| NetworkEntry(it).name());
+    let old: &str = network_name(present.network());
+    if matches!(old, "internet" | "local") && old != new && new != "local" {
+        note(format!("warning: agent {agent} is to get the network {new} in place of {old}"));
+    }
+}
+
+/// Says how the routes of a fleet are to change, because they decide where its keys go.
+pub fn name_new_routes(note: Note<'_>, fleet: &str, present: &v1::Fleet, stated: &v1::Fleet) {
+    announce_bounds(note, fleet, present, stated);
+    Limits::of_fleet(present).announce(note, &format!("fleet {fleet}"), &Limits::of_fleet(stated));
+    for (name, old) in
+        present.models.iter().filter(|(name, old)| stated.models.get(*name) != Some(old))
+    {
+        let describe = |route: &v1::ModelRoute| routes(&[(name.clone(), route.clone())].into());
+        // An invalid route may hold a pasted key, which must not be printed.
+        let is_valid = |route: &&v1::ModelRoute| parse_route("", route).is_ok();
+        match stated.models.get(name) {
+            Some(new) if is_valid(&new) => note(format!(
+                "fleet {fleet}: route {} is to become {}",
+                describe(old),
+                describe(new)
+            )),
+            Some(_) => {}
+            None => note(format!("fleet {fleet}: route {} is to go", describe(old))),
+        }
+    }
+}
