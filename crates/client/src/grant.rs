@@ -72,6 +72,10 @@ impl Bearer {
         Self(vec![("fleet-agent", id.to_string().parse().expect("names are ASCII"))])
     }
 
+    pub(crate) fn of_certificate(name: &str) -> Self {
+        Self(vec![("fleet-caller", name.parse().expect("names are ASCII"))])
+    }
+
     /// Marks the calls as those that a node makes for somebody else.
     pub(crate) fn passed_on(mut self) -> Self {
         self.0.push(("fleet-passed-on", AsciiMetadataValue::from_static("1")));

@@ -24,6 +24,8 @@ pub enum Sender<'a> {
     Grant(&'a GrantToken),
     /// An agent of the node, whose key the node has checked.
     Agent(&'a AgentId),
+    /// The holder of a certificate that this voter has checked, by its name in the audit.
+    Certificate(&'a str),
 }
 
 /// The connections of a node to the voters.
@@ -58,6 +60,7 @@ impl Relay {
         let bearer = match sender {
             Sender::Grant(token) => Bearer::of_grant(token),
             Sender::Agent(id) => Bearer::of_agent(id),
+            Sender::Certificate(name) => Bearer::of_certificate(name),
         };
         let bearer = bearer.passed_on();
         let link = |(address, channel): &(String, Channel)| {

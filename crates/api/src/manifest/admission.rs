@@ -1,0 +1,125 @@
+//! Limits what manifests take from the leader.
+//!
+//! An open call holds its manifest for as long as it waits, so it has a [`Share`] of a pool that
+//! grows with the manifest. Reading and comparing take far more for a moment, so they need a
+//! [`Turn`].
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use fleet_proto::error::status;
+use fleet_types::{
+    FleetName,
+    limits::{MANIFEST_CALLS_MAX, MANIFEST_CALLS_PER_FLEET_MAX},
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Code, Status};
+
+/// Most calls that read or compare a manifest at the same time.
+const TURNS_MAX: usize = 2;
+
+/// The open calls.
+pub(super) struct Admission {
+    /// Their weights by the first fleet of their grants; none for callers of the whole cluster.
+    weights: Mutex<BTreeMap<Option<FleetName>, usize>>,
+    turns: Arc<Semaphore>,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self { weights: Mutex::default(), turns: Arc::new(Semaphore::new(TURNS_MAX)) }
+    }
+}
+
+impl Admission {
+    /// Admits a call that holds `bytes`, if the pool has room.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        fleet: Option<FleetName>,
+        bytes: usize,
+    ) -> Result<Share, Status> {
+        let mut share = Share { pool: self.clone(), fleet, weight: 0 };
+        share.resize(bytes)?;
+        Ok(share)
+    }
+}
+
+/// The part of the pool that one call holds.
+pub(super) struct Share {
+    pool: Arc<Admission>,
+    fleet: Option<FleetName>,
+    weight: usize,
+}
+
+impl Share {
+    /// Notes that the call holds `bytes` from now on, if the pool has room.
+    pub(super) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
+        // A single call within the limits of manifests must always fit.
+        let weight = (1 + (bytes >> 20)).min(MANIFEST_CALLS_PER_FLEET_MAX);
+        let mut weights = self.pool.weights.lock().expect("no holder panics");
+        let total = weights.values().sum::<usize>() - self.weight + weight;
+        let own = weights.get(&self.fleet).unwrap_or(&0) - self.weight + weight;
+        if total > MANIFEST_CALLS_MAX || self.fleet.is_some() && own > MANIFEST_CALLS_PER_FLEET_MAX
+        {
+            let why = "the leader holds too many manifests: try again when other calls have ended";
+            return Err(status(Code::Unavailable, "OVERLOADED", why, &[]));
+        }
+        weights.insert(self.fleet.clone(), own);
+        self.weight = weight;
+        Ok(())
+    }
+
+    /// Waits for a turn.
+    pub(super) async fn turn(&self) -> Turn {
+        let permit = self.pool.turns.clone().acquire_owned().await;
+        Turn(Arc::new(permit.expect("nobody closes the semaphore")))
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut weights = self.pool.weights.lock().expect("no holder panics");
+        weights.entry(self.fleet.take()).and_modify(|own| *own -= self.weight);
+        weights.retain(|_, own| *own > 0);
+    }
+}
+
+/// The permission to read or compare a manifest.
+pub(super) struct Turn(Arc<OwnedSemaphorePermit>);
+
+impl Turn {
+    /// Runs `work` beside the threads of the API. The turn lasts until the work has ended, even if
+    /// the caller hangs up.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let permit = self.0.clone();
+        let done = tokio::task::spawn_blocking(move || {
+            let _held = permit;
+            work()
+        });
+        done.await.map_err(|error| Status::internal(error.to_string()))?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_fleet_leaves_room_for_others_and_an_ended_call_frees_its_share() {
+        let pool = Arc::new(Admission::default());
+        let admit = |fleet: &str, bytes| pool.admit(fleet.parse().ok(), bytes);
+        let large = admit("a", usize::MAX).unwrap();
+        assert!(admit("a", 0).is_err());
+        let mut small = admit("b", 0).unwrap();
+        let rest: Vec<Share> = (0..1_000).map_while(|_| admit("", 0).ok()).collect();
+        assert_eq!(rest.len(), MANIFEST_CALLS_MAX - MANIFEST_CALLS_PER_FLEET_MAX - 1);
+        assert!(small.resize(1 << 20).is_err());
+        drop(large);
+        assert!(small.resize(1 << 20).is_ok() && admit("a", 0).is_ok());
+    }
+}
