@@ -102,6 +102,13 @@ impl Cluster {
         Ok(node)
     }
 
+    /// Runs a command of the operator that must succeed.
+    pub(crate) fn command(&self, args: &[&str]) -> Result<()> {
+        let dir = self.dir.path();
+        let context = dir.join("context.json");
+        Place { binary: &self.binary, dir, context: &context, aside: None }.run(args).map(drop)
+    }
+
     /// Returns a node's data directory.
     pub(crate) fn data(&self, node: u16) -> PathBuf {
         self.dir.path().join(format!("data{node}"))

@@ -20,6 +20,7 @@ mod homes;
 mod imbalance;
 mod leases;
 mod load;
+mod manifest;
 mod nanobots;
 mod node_lost;
 mod reach;
@@ -63,6 +64,8 @@ enum What {
     Fence,
     /// Thousands of agents created and placed in batches
     Batch,
+    /// Time to apply a manifest with 1,000 agents, by the command and by the call
+    Manifest,
     /// Load that thousands of workers with leases put on the leader
     Leases,
     /// Slowdown of writes while a new follower receives a snapshot
@@ -99,6 +102,9 @@ struct Args {
     /// Folder with the programs to measure [default: the folder of this program]
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
+    /// Folder with the programs of an earlier release, with which manifest compares
+    #[arg(long, value_name = "FOLDER")]
+    earlier: Option<PathBuf>,
     /// Use tiny sizes and check no goal for time or memory, to see that the benchmarks work
     #[arg(long)]
     tiny: bool,
@@ -199,6 +205,9 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         }
         What::Fence => fence::run(binary, args.agents, scale)?,
         What::Batch => runtime.block_on(batch::run(binary, args.turns, scale))?,
+        What::Manifest => {
+            runtime.block_on(manifest::run(binary, args.earlier.as_deref(), args.turns, scale))?;
+        }
         What::Leases => runtime.block_on(leases::run(binary, &args.workers, scale))?,
         What::Snapshot => runtime.block_on(snapshot::run(binary, scale))?,
         What::Growth => growth::run(scale)?,
