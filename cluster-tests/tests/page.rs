@@ -280,9 +280,9 @@ fn two_owners_look_after_their_own_bots() {
     cluster.ok(&["access", "revoke", "maria"]);
     maria.wait_for("Your access was revoked");
     assert_eq!(maria.value("/cedar|desk/.test(document.title + document.body.innerHTML)"), false);
-    for step in ["orders", "Restart", "Restart now", "Stop", "Stop now", "Start"] {
-        ben.click(step);
-    }
+    ["orders", "Restart", "Restart now"].into_iter().for_each(|step| ben.click(step));
+    until(30, "the restart", || cluster.ok(&["audit", "-o", "json"]).find("RestartAgent"));
+    ["Stop", "Stop now", "Start"].into_iter().for_each(|step| ben.click(step));
     ben.wait_for("Running");
     for (person, methods) in [
         ("maria", ["LinkChannel", "AdmitPerson", "SendMessage"]),

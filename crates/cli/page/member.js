@@ -71,10 +71,16 @@ export function memberScreen(resource, left) {
     [problems, orders].forEach((it) => refill(it));
     connections.hidden = true;
   };
+  let latestOrder = new AbortController();
   const order = async (verb) => {
     if (WARNINGS[verb] && !await askFirst(`${verb} ${title}?`, WARNINGS[verb], `${verb} now`)) return;
+    // A restart that still waits would undo a later stop.
+    latestOrder.abort();
+    latestOrder = new AbortController();
+    const { signal } = latestOrder;
     refill(outcome, verb === "Restart" && "Waiting until the agent is idle. Keep this page open.");
-    await act(resource, { method: `${verb}Agent` }).then(() => refill(outcome), (error) => refill(outcome, explain(error)));
+    await act(resource, { method: `${verb}Agent` }, signal)
+      .then(() => refill(outcome), (error) => signal.aborted || refill(outcome, explain(error)));
     await poll().catch((error) => fail(explain(error)));
   };
   const poll = async () => {

@@ -70,9 +70,9 @@ export async function read(kind, name = "") {
   return (await request(`data/${kind}/${name}`, { signal: AbortSignal.timeout(SILENCE_MAX_MS) })).json();
 }
 
-/** @type {(agent: string, action: {method: string}) => Promise<any>} */
-export async function act(agent, action) {
-  return (await request(`act/${agent}`, { method: "POST", body: JSON.stringify(action) })).json();
+/** @type {(agent: string, action: {method: string}, signal?: AbortSignal) => Promise<any>} */
+export async function act(agent, action, signal) {
+  return (await request(`act/${agent}`, { method: "POST", body: JSON.stringify(action), signal })).json();
 }
 
 /**
