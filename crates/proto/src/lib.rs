@@ -9,11 +9,14 @@
 #![forbid(unsafe_code)]
 
 mod attachments;
+mod chat_repeats;
 mod codec;
 pub mod convert;
 pub mod error;
 pub mod inspect;
 pub mod json;
+pub mod later_fields;
+mod map_values;
 pub mod mask;
 pub mod node_report;
 pub mod problems;

@@ -51,6 +51,12 @@ fn generate(root: &Path, out: &Path) -> Result<()> {
     // The server uses type names to recognise repeated calls.
     config.enable_type_names();
     build.out_dir(out).compile_fds_with_config(descriptors, config)?;
+    // Other languages read the public messages, so their maps need our encoder. prost-build can
+    // add this attribute only before the derive, where the compiler refuses it.
+    let public: PathBuf = out.join("fleet.v1.rs");
+    let derive: &str = "::prost::Message)]\n";
+    let own_maps = format!("{derive}#[prost(prost_path = \"crate::map_values\")]\n");
+    fs::write(&public, fs::read_to_string(&public)?.replace(derive, &own_maps))?;
     Ok(())
 }
 
