@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use crate::DESCRIPTORS;
 
-pub(crate) fn pool() -> &'static DescriptorPool {
+/// Returns the descriptors of all messages and services.
+pub fn pool() -> &'static DescriptorPool {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     POOL.get_or_init(|| {
         DescriptorPool::decode(DESCRIPTORS)

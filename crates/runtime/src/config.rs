@@ -68,6 +68,9 @@ pub struct Webhooks {
     /// If true, the holders of grants can also use chat, tasks and MCP at this address.
     #[serde(default)]
     pub api: bool,
+    /// If true, they can also make the calls of the API as JSON. Includes `api`.
+    #[serde(default)]
+    pub management: bool,
 }
 
 /// The daemon's settings: `/etc/fleet-cluster/config.toml`, every key optional.

@@ -51,6 +51,7 @@ fn public_listener(folder: &Path, ports: &Ports) -> (Webhooks, Client) {
         certificate: folder.join("public.crt"),
         key: folder.join("public.key"),
         api: true,
+        management: true,
     };
     fs::write(&settings.certificate, made.cert.pem()).expect("a writable folder");
     fs::write(&settings.key, made.signing_key.serialize_pem()).expect("a writable folder");

@@ -20,6 +20,8 @@
 //!   3. `turn.rs` and `delivery.rs` get the reply.
 //!   4. `completion.rs` or `responses.rs` writes the answer.
 //! - `home.rs` answers `/home/sync`.
+//! - `public.rs` adds the routes that only the public listener has: `health.rs` for load
+//!   balancers, and `management/` for the calls of the API as JSON.
 //! - `refusal.rs` turns errors into answers.
 //!
 //! This folder may import `backend`.
@@ -30,10 +32,13 @@ mod chat;
 mod completion;
 mod delivery;
 mod form;
+mod health;
 mod home;
+mod management;
 mod members;
 mod messages;
 mod prompt;
+mod public;
 mod query;
 mod refusal;
 mod repeats;
@@ -56,13 +61,13 @@ use hyper::body::{Bytes, Frame, Incoming};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-pub use self::senders::HttpApi;
 use self::{
     body::{Arriving, PLAIN_BYTES_MAX},
     prompt::Api,
     refusal::Refusal,
     senders::Admitted,
 };
+pub use self::{management::SecretRules, public::PublicApi, senders::HttpApi};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Body = UnsyncBoxBody<Bytes, Error>;
@@ -83,7 +88,7 @@ fn is_for_both(path: &str) -> bool {
 }
 
 /// Returns whether the public entry leaves a path to [`HttpApi::answer_grant`].
-pub(crate) fn is_for_grants(path: &str) -> bool {
+fn is_for_grants(path: &str) -> bool {
     is_for_both(path) || path.starts_with("/v1/")
 }
 
@@ -216,7 +221,7 @@ impl HttpApi {
     }
 
     /// Answers a request on the public entry. Calls `on_admitted` once the grant is confirmed.
-    pub(crate) async fn answer_grant(
+    async fn answer_grant(
         &self,
         request: Request<Incoming>,
         on_admitted: impl FnOnce(),

@@ -46,8 +46,8 @@ type Open = Arc<Mutex<BTreeMap<String, Load>>>;
 
 /// The routes of one listener.
 pub struct HttpApi {
-    backend: Arc<dyn Backend>,
-    identity: Identity,
+    pub(super) backend: Arc<dyn Backend>,
+    pub(super) identity: Identity,
     /// The connections, and the voters for which they were opened.
     relay: Mutex<Option<(Vec<Member>, Relay)>>,
     open: Open,
@@ -122,7 +122,7 @@ impl HttpApi {
         }
     }
 
-    fn client(&self, sender: Sender<'_>) -> Result<Client, Refusal> {
+    pub(super) fn client(&self, sender: Sender<'_>) -> Result<Client, Refusal> {
         let members = self.backend.members();
         let voters = members.borrow();
         let mut known = self.relay.lock().expect("no holder panics");

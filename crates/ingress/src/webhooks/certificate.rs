@@ -127,8 +127,13 @@ mod tests {
     fn a_near_end_is_a_problem() {
         let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = (folder.path().join("certificate"), folder.path().join("key"));
-        let settings =
-            Webhooks { address: ([127, 0, 0, 1], 0).into(), certificate, key, api: false };
+        let settings = Webhooks {
+            address: ([127, 0, 0, 1], 0).into(),
+            certificate,
+            key,
+            api: false,
+            management: false,
+        };
         let problem = |days_past: u64, days_left: u64| {
             let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(clock::now().0);
             let mut params = rcgen::CertificateParams::default();

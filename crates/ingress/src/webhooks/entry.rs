@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     backend::{Backend, Connection},
-    http_api::{self, HttpApi},
+    http_api::PublicApi,
 };
 
 /// Largest request that waits for an agent, in bytes.
@@ -94,8 +94,7 @@ pub(super) struct Entry {
     backend: Arc<dyn Backend>,
     inbox: Arc<dyn Inbox>,
     detached: Arc<Semaphore>,
-    /// The routes for the holders of grants; none unless the configuration opens them.
-    api: Option<HttpApi>,
+    api: PublicApi,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
 }
 
@@ -132,11 +131,7 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl Entry {
     /// Passes requests on to `agents`.
-    pub(super) fn new(
-        backend: Arc<dyn Backend>,
-        inbox: Arc<dyn Inbox>,
-        api: Option<HttpApi>,
-    ) -> Self {
+    pub(super) fn new(backend: Arc<dyn Backend>, inbox: Arc<dyn Inbox>, api: PublicApi) -> Self {
         let detached: Arc<Semaphore> = Arc::new(Semaphore::new(DETACHED_MAX));
         Self { backend, inbox, detached, api, waiting: Mutex::default() }
     }
@@ -265,12 +260,11 @@ impl Entry {
         caller: Arc<Caller>,
     ) -> Response<Body> {
         let exchange = Exchange(caller);
-        let response = match &self.api {
-            Some(api) if http_api::is_for_grants(request.uri().path()) => {
-                // Only a known caller keeps its connection when room is short.
-                Box::pin(api.answer_grant(request, || exchange.0.note(true))).await
-            }
-            _ => self.respond(request, &exchange.0).await,
+        let response = if self.api.has_route(request.uri().path()) {
+            // Only a known caller keeps its connection when room is short.
+            Box::pin(self.api.answer(request, || exchange.0.note(true))).await
+        } else {
+            self.respond(request, &exchange.0).await
         };
         // The exchange lasts as long as the body of the answer.
         let keep = move |frame| {

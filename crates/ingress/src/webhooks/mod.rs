@@ -8,7 +8,7 @@
 //! agent's node decides that, see `fleet_host::access`. The agent itself must check who sent a
 //! request, because each service signs its requests in its own way.
 //!
-//! With the setting `api`, the same listener also serves the routes of `http_api`.
+//! The same listener also serves the routes that `http_api/public.rs` opens.
 //!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
 //! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
@@ -50,7 +50,7 @@ pub use self::{
     certificate::check,
     stored::{Inbox, Verdict, deliver},
 };
-use crate::{backend::Backend, http_api::HttpApi};
+use crate::{backend::Backend, http_api::PublicApi};
 
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
@@ -68,12 +68,12 @@ pub async fn receive(
     settings: Webhooks,
     backend: Arc<dyn Backend>,
     inbox: Arc<dyn Inbox>,
-    api: HttpApi,
+    api: PublicApi,
     pause: Duration,
     stop: CancellationToken,
 ) -> watch::Receiver<Option<String>> {
     let (problem, view) = watch::channel(None);
-    let answering = Arc::new(Entry::new(backend, inbox, settings.api.then_some(api)));
+    let answering = Arc::new(Entry::new(backend, inbox, api));
     let mut entry = Listener {
         settings,
         answering,
@@ -129,7 +129,8 @@ impl Listener {
         let tls = certificate::acceptor(self.certificate.clone())?;
         let serving = accept(socket, tls, self.answering.clone());
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
-        tracing::info!(%address, api = self.settings.api, "this node receives webhooks");
+        let Webhooks { api, management, .. } = self.settings;
+        tracing::info!(%address, api, management, "this node receives webhooks");
         self.is_bound = true;
         Ok(())
     }

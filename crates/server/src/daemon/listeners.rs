@@ -15,10 +15,16 @@ use fleet_control::{
     network::{
         connection_limits::{LimitedConnection, SlotLimits, Slots},
         forwarding::Forwarder,
+        methods::takes_secret,
     },
     registration::{self, VoterContext},
 };
-use fleet_ingress::{Backend, http_api::HttpApi, models::Entry, webhooks};
+use fleet_ingress::{
+    Backend,
+    http_api::{HttpApi, PublicApi, SecretRules},
+    models::Entry,
+    webhooks,
+};
 use fleet_proto::{
     host::{
         inbox_service_server::InboxServiceServer, leader_service_server::LeaderServiceServer,
@@ -269,6 +275,8 @@ impl Daemon {
         };
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
         let api = HttpApi::new(backend.clone(), self.identity.clone());
+        let secrets = SecretRules { takes_secret, is_voter: self.me.voter };
+        let api = PublicApi::new(api, &settings, secrets, self.told.clone());
         webhooks::receive(settings, backend, inbox, api, pause, self.stop.clone()).await
     }
 

@@ -10,7 +10,7 @@ use fleet_proto::{
         grant_service_client::GrantServiceClient,
     },
 };
-use fleet_testbed::{agent_name, run};
+use fleet_testbed::{Testbed, agent_name, run};
 use futures::{StreamExt, stream};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value,
@@ -86,23 +86,62 @@ fn documented<'m>(manual: &'m str, method: &MethodDescriptor) -> (&'m str, &'m s
     (cells.next().unwrap(), cells.next().unwrap())
 }
 
+fn table_of_roles() -> String {
+    let folder = env::var("CARGO_MANIFEST_DIR").unwrap();
+    fs::read_to_string(format!("{folder}/../../docs/reference/roles.md")).unwrap()
+}
+
+/// Creates grants. Returns the role of each, whether it is limited to `own`, and its header.
+async fn grant_every_role(bed: &Testbed) -> Vec<(&'static str, bool, String)> {
+    let token = async |name: &str, role: &str, fleets: &[&str]| {
+        let role = GrantRole::from_str_name(&format!("GRANT_ROLE_{}", role.to_uppercase()));
+        format!("Bearer {}", bed.grant(name, role.unwrap(), fleets).await)
+    };
+    let mut grants = vec![("admin", false, token("admin", "admin", &[]).await)];
+    for role in ["viewer", "caller", "operator", "deployer"] {
+        grants.push((role, false, token(role, role, &[]).await));
+        grants.push((role, true, token(&format!("{role}-of-one"), role, &["own"]).await));
+    }
+    grants.push(("owner", true, token("owner", "owner", &["own"]).await));
+    grants
+}
+
+#[test]
+fn every_unary_method_allows_the_roles_of_the_manual_as_json() {
+    let manual = table_of_roles();
+    run(async |bed| {
+        let grants = grant_every_role(bed).await;
+        let stranger = &bed.node(1).public;
+        let is_unary =
+            |it: &MethodDescriptor| !it.is_client_streaming() && !it.is_server_streaming();
+        for method in methods().into_iter().filter(is_unary) {
+            let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+            let request = |fleet| serde_json::json!(naming(&method.input(), fleet, 2));
+            stranger.post(&path, &request("own")).await.json(401);
+            let (roles, scope) = documented(&manual, &method);
+            for (role, is_limited, token) in &grants {
+                let holder = stranger.with_header("authorization", token);
+                let has_role = *role == "admin" || roles.contains(role);
+                let is_allowed = has_role && !(*is_limited && scope == "refused");
+                let statuses: &[u16] = if is_allowed { &[200, 400, 404, 409] } else { &[403] };
+                let answer = holder.post(&path, &request("own")).await;
+                assert!(statuses.contains(&answer.status), "{path}, {role}: {answer:?}");
+                if *is_limited && is_allowed && scope != "filtered" {
+                    let answer = holder.post(&path, &request("other")).await;
+                    assert_eq!(answer.status, 403, "{path} of another fleet, {role}");
+                }
+            }
+        }
+    });
+}
+
 #[test]
 fn every_method_allows_the_roles_of_the_manual() {
-    let folder = env::var("CARGO_MANIFEST_DIR").unwrap();
-    let manual = fs::read_to_string(format!("{folder}/../../docs/reference/roles.md")).unwrap();
+    let manual = table_of_roles();
     run(async |bed| {
         bed.join(Role::Worker).await;
-        let token = async |name: &str, role: &str, fleets: &[&str]| {
-            let role = GrantRole::from_str_name(&format!("GRANT_ROLE_{}", role.to_uppercase()));
-            format!("Bearer {}", bed.grant(name, role.unwrap(), fleets).await)
-        };
-        let mut grants = vec![("admin", false, token("admin", "admin", &[]).await)];
-        for role in ["viewer", "caller", "operator", "deployer"] {
-            grants.push((role, false, token(role, role, &[]).await));
-            grants.push((role, true, token(&format!("{role}-of-one"), role, &["own"]).await));
-        }
-        grants.push(("owner", true, token("owner", "owner", &["own"]).await));
-        let revoked = token("gone", "admin", &[]).await;
+        let grants = grant_every_role(bed).await;
+        let revoked = format!("Bearer {}", bed.grant("gone", GrantRole::Admin, &[]).await);
         bed.revoke("gone").await;
         let strangers = [
             (("authorization", revoked.as_str()), "GRANT_REVOKED"),
