@@ -1,0 +1,164 @@
+//! Other people's clients use the API: the manual's examples, Node.js and Schemathesis.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use cluster_tests::{CALM, Cluster, checkout, nanobots, read_checkout};
+use serde_json::{Value, json};
+
+use crate::models::{KEY, Provider, URL};
+
+/// Agent that calls its model once for each message.
+const BOT: &str = r#"curl -sS --noproxy '*' -H "Authorization: Bearer $FLEET_KEY" \
+    --json '{"model": "large", "messages": []}' "$FLEET_URL/models/main/chat/completions""#;
+
+/// One node that serves the API as JSON, a provider of models, and the grant of an admin.
+struct Site {
+    _provider: Provider,
+    cluster: Cluster,
+    token: String,
+}
+
+#[track_caller]
+fn output_of(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let out = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{out}{}", String::from_utf8_lossy(&output.stderr));
+    out
+}
+
+/// Returns the folder with Schemathesis and the gRPC library.
+fn tools() -> PathBuf {
+    output_of(&mut Command::new(checkout("scripts/lib/install-api-clients"))).trim().into()
+}
+
+/// Returns the first program below a heading of the manual.
+fn example(heading: &str) -> String {
+    let page = read_checkout("docs/reference/api.md");
+    let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
+    let (_, program) = section.split("```").nth(1).unwrap().split_once('\n').unwrap();
+    assert!(program.lines().count() < 40, "{heading} is too long");
+    program.replace("https://models.example.com/v1", URL)
+}
+
+impl Site {
+    fn start(settings: impl FnOnce(&Cluster) -> String) -> Self {
+        let hosts = Cluster::hosts(1);
+        let made = rcgen::generate_simple_self_signed(["10.87.0.1".into()]).unwrap();
+        let [certificate, key] = ["certificate.pem", "key.pem"].map(|it| hosts.shared().join(it));
+        fs::write(&certificate, made.cert.pem()).unwrap();
+        fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+        fs::write(hosts.shared().join("bot.sh"), BOT).unwrap();
+        let listener = format!(
+            "[webhooks]\naddress = \"0.0.0.0:8443\"\nmanagement = true\n\
+             certificate = {certificate:?}\nkey = {key:?}\n"
+        );
+        hosts.configure(1, &(settings(&hosts) + &listener));
+        let cluster = hosts.form(1, CALM);
+        let token = cluster.ok(&["access", "grant", "tool", "--role", "admin", "--token"]);
+        Self { _provider: Provider::start(&cluster), cluster, token: token.trim().into() }
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.cluster.shared().join(name).to_str().unwrap().into()
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        fs::write(self.path(name), text).unwrap();
+        self.path(name)
+    }
+
+    /// Returns a command that runs beside the node, with the variables of the manual.
+    fn client(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = self.cluster.command_at_switch(program.as_ref());
+        command.env_clear().env("PATH", std::env::var("PATH").unwrap());
+        command.env("API", "https://10.87.0.1:8443").env("TOKEN", &self.token);
+        command.env("PROVIDER_KEY", KEY).env("PROVIDER_URL", URL);
+        for name in ["CURL_CA_BUNDLE", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"] {
+            command.env(name, self.path("certificate.pem"));
+        }
+        command.current_dir(self.cluster.shared());
+        command
+    }
+
+    /// Writes `calls.yaml` as JSON, and returns the path.
+    fn calls(&self) -> String {
+        fs::create_dir(self.path("backups")).unwrap();
+        let calls = read_checkout("cluster-tests/clients/calls.yaml")
+            .replace("@PROVIDER@", URL)
+            .replace("@BOT@", &self.path("bot.sh"))
+            .replace("@BACKUPS@", &self.path("backups"));
+        self.write("calls.json", &serde_yaml_ng::from_str::<Value>(&calls).unwrap().to_string())
+    }
+
+    /// Runs the manual's three examples, whose agent gets the settings `runtime`.
+    fn serve_customers(&self, runtime: &str) {
+        for (heading, program, file) in
+            [("curl", "bash", "a.sh"), ("Python", "python3", "a.py"), ("Node.js", "node", "a.mjs")]
+        {
+            let file = self.write(file, &example(heading).replace("runtime: nanobot", runtime));
+            let out = output_of(self.client(program).arg(&file));
+            // The provider counts 100 tokens of input and 10 of output, at the prices 4 and 20.
+            let bill = if heading == "curl" { r#""costNanos":"600000""# } else { "cost 0.0006\n" };
+            assert!(out.contains("hello from large") && out.contains(bill), "{heading}: {out}");
+            assert_eq!(self.cluster.json(&["fleet", "list"])["fleets"], json!([]), "{heading}");
+            let refused = self.client(program).arg(file).env("TOKEN", "wrong").output().unwrap();
+            assert!(!refused.status.success(), "{refused:?}");
+            assert!(format!("{refused:?}").contains("GRANT_TOKEN_INVALID"), "{refused:?}");
+        }
+    }
+}
+
+#[test]
+fn the_examples_create_await_ask_purge_and_bill_a_customer() {
+    let site = Site::start(|_| String::new());
+    site.serve_customers(&format!("runtime: command, command: [sh, {}]", site.path("bot.sh")));
+
+    let at_api_port = "https://10.87.0.1:7400/fleet.v1.FleetService/ListFleets";
+    let answer = output_of(site.client("curl").args(["-ksSi", "--json", "{}", at_api_port]));
+    assert!(answer.starts_with("HTTP/2 415") && answer.contains("management = true"), "{answer}");
+}
+
+#[test]
+fn slow_the_examples_work_with_a_real_nanobot() {
+    Site::start(|hosts| nanobots::install(hosts).unwrap()).serve_customers("runtime: nanobot");
+}
+
+#[test]
+fn node_js_reads_every_call_of_a_filled_cluster() {
+    let site = Site::start(|_| String::new());
+    let context = site.path("context.json");
+    site.cluster.ok(&["access", "grant", "node", "--role", "admin", "--save", &context]);
+    let node = |script: PathBuf, args: &[&str]| {
+        let mut node = site.client("node");
+        node.env("NODE_PATH", tools().join("node_modules")).current_dir(checkout("."));
+        output_of(node.arg(script).args(args))
+    };
+    site.cluster.ok(&["fleet", "create", "demo"]);
+    node(checkout("cluster-tests/clients/every-call.cjs"), &["proto", &context, &site.calls()]);
+    let created = node(site.write("grpc.cjs", &example("gRPC from Node.js")).into(), &[&context]);
+    assert!(created.contains("runs on n1"), "{created}");
+}
+
+#[allow(clippy::print_stdout, reason = "the log shows how far the requests got")]
+fn check_conformance(cases: u32, seed: u32) {
+    let site = Site::start(|_| String::new());
+    let routes = site.cluster.shell(1, "ip route; ip -6 route").out;
+    assert!(routes.contains("10.87.0.0/24") && !routes.contains("default"), "a way out: {routes}");
+    let mut python = site.client(tools().join("bin/python"));
+    python.arg(checkout("cluster-tests/clients/conformance.py")).arg(site.calls());
+    print!("{}", output_of(python.args([cases, seed].map(|it| it.to_string()))));
+}
+
+#[test]
+fn schemathesis_finds_no_server_error_and_no_answer_outside_the_schema() {
+    check_conformance(4, 1);
+}
+
+#[test]
+fn slow_schemathesis_finds_nothing_in_many_more_requests() {
+    check_conformance(50, 2);
+}
