@@ -245,6 +245,7 @@ const PARTS = {
         plugin: "whatsapp",
         ...wrap("function createWhatsAppMessageDeliveryCoordinator", "whatsapp"),
       },
+      { plugin: "whatsapp", ...wrap("function resolveReconnectPolicy", "whatsapp") },
       {
         plugin: "whatsapp",
         library: "baileys",

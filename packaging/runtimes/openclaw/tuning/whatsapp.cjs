@@ -106,4 +106,10 @@ const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
   });
 };
 
-module.exports = { createWhatsAppMessageDeliveryCoordinator, makeWASocket };
+/**
+ * Lifts the limit of 12 attempts, with which an outage of 4 minutes ends the channel for good.
+ * @type {(resolve: Function) => Function}
+ */
+const resolveReconnectPolicy = (resolve) => (...call) => ({ ...resolve(...call), maxAttempts: 0 });
+
+module.exports = { createWhatsAppMessageDeliveryCoordinator, makeWASocket, resolveReconnectPolicy };
