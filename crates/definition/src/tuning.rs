@@ -11,9 +11,11 @@ use std::{
 
 use fleet_proto::host::InstalledTuning;
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{
-    Runtimes, definition::Definition, idle::IdleMode, template::Variables, versions::Installed,
+    Runtimes, config_merge::paths_at, definition::Definition, idle::IdleMode, template::Variables,
+    versions::Installed,
 };
 
 /// Names of parts.
@@ -33,6 +35,20 @@ pub struct Tuning {
     unreported: Option<Unreported>,
     /// The parts by name.
     pub parts: BTreeMap<String, Part>,
+    /// Settings that no part makes safe.
+    #[serde(default)]
+    gaps: Vec<Gap>,
+}
+
+/// A setting of a channel with which an agent can lose messages, whatever parts it has.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Gap {
+    channel: String,
+    /// Dotted keys, of which one must be `true`.
+    keys: Vec<String>,
+    /// What the agent lacks, the effect, and the way out.
+    lacks: String,
 }
 
 /// Parts that an installation of `version` has if `file` exists.
@@ -50,7 +66,7 @@ struct Unreported {
 pub struct Part {
     /// Effect of the part's absence, in words.
     pub without: String,
-    /// Channel without which an agent does not need the part.
+    /// Channel without which an agent does not need the part. `*` stands for any channel.
     channel: Option<String>,
     /// True if only an agent that names a model needs the part.
     #[serde(default)]
@@ -80,10 +96,11 @@ impl Part {
             Some(Treatment::Freeze) => idle != IdleMode::Stay,
             Some(Treatment::Sleep) => idle == IdleMode::Sleep,
         };
+        let has_channel = |wanted: &str| channels.iter().any(|it| wanted == "*" || wanted == *it);
         is_treated
             && !(self.rests && idle == IdleMode::Stay)
             && !(self.model && model.is_empty())
-            && self.channel.as_deref().is_none_or(|channel| channels.contains(&channel))
+            && self.channel.as_deref().is_none_or(has_channel)
     }
 }
 
@@ -97,6 +114,15 @@ impl Tuning {
     /// Returns the wanted parts. `stated` is the owner's value of the variable.
     pub fn wanted(&self, stated: Option<&str>) -> PartNames {
         stated.map_or_else(|| self.parts.keys().cloned().collect(), |list| self.parse(list))
+    }
+
+    /// Returns what an agent with this configuration and these channels lacks despite all parts.
+    pub fn gaps_in(&self, config: &Value, channels: &[&str]) -> Vec<&str> {
+        let is_on =
+            |key: &String| paths_at(config, key).iter().any(|it| it.1.as_bool() == Some(true));
+        let applies =
+            |gap: &&Gap| channels.contains(&gap.channel.as_str()) && gap.keys.iter().any(is_on);
+        self.gaps.iter().filter(applies).map(|gap| gap.lacks.as_str()).collect()
     }
 
     /// Says why a part is missing that the owner has switched off.
@@ -192,5 +218,20 @@ mod tests {
         assert_eq!([IdleMode::Stay, IdleMode::Doze].map(needs_threads), [false, true]);
         let needs_route = |model| parts["route"].is_needed(IdleMode::Stay, &[], model);
         assert_eq!(["", "main/large"].map(needs_route), [false, true]);
+        assert!(parts["delivery"].is_needed(IdleMode::Stay, &["line"], ""));
+        assert!(!parts["delivery"].is_needed(IdleMode::Stay, &[], ""));
+    }
+
+    #[test]
+    fn only_encrypted_matrix_is_a_gap() {
+        let tuning = of_openclaw();
+        let gaps = |matrix: &str, channels: &[&str]| {
+            let config = format!(r#"{{"channels": {{"matrix": {matrix}}}}}"#);
+            tuning.gaps_in(&config.parse().unwrap(), channels).len()
+        };
+        assert_eq!(gaps(r#"{"encryption": true}"#, &["matrix"]), 1);
+        assert_eq!(gaps(r#"{"accounts": {"shop": {"encryption": true}}}"#, &["matrix"]), 1);
+        assert_eq!(gaps(r#"{"encryption": false}"#, &["matrix"]), 0);
+        assert_eq!(gaps(r#"{"encryption": true, "enabled": false}"#, &[]), 0);
     }
 }

@@ -11,8 +11,8 @@ use serde_json::Value;
 use crate::{Api, fleet::FleetDefaults};
 
 impl Api {
-    /// Returns one sentence for each missing part and cause. Each agent comes with the settings of
-    /// its fleet.
+    /// Returns one sentence for each missing part and cause, and for each gap that no part closes.
+    /// Each agent comes with the settings of its fleet.
     pub(crate) fn tuning_warnings<'a>(
         &self,
         state: &State,
@@ -32,6 +32,9 @@ impl Api {
                 config_merge::combine([fleet.config.as_str(), &spec.config]).unwrap_or_default();
             let channels: Vec<&str> =
                 runtime.channels.iter().flat_map(|table| table.stated_in(&config)).collect();
+            for gap in tuning.gaps_in(&config, &channels) {
+                affected.entry(gap.to_owned()).or_insert_with(|| (id.clone(), 0)).1 += 1;
+            }
             let mode: IdleMode = runtime.idle.mode(idle(spec.idle));
             // An agent keeps its version unless the request states another one.
             let kept = || state.agent(&id)?.wanted().wants.version.as_ref();
