@@ -26,9 +26,9 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let endless = bots.cluster.cli(&submit);
     assert!(endless.code != 0 && format!("{endless:?}").contains("tool calls"), "{endless:?}");
     // nanobot takes 64 KiB. The note on the folder makes the prompt longer than that.
-    let long = format!("Q75 FLEET_TASK_DIR {}", "word ".repeat(13_100));
+    let long = format!("Q75 C1 FLEET_TASK_DIR {}", "word ".repeat(13_100));
     let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "--attempts", "1", &long]);
-    let longer = format!("{}Q76", "word ".repeat(14_000));
+    let longer = format!("{}Q76 C1", "word ".repeat(14_000));
     let reply = bots.cluster.ok(&["agent", "send", &name, "--session", "long", &longer]);
     assert_eq!([task.trim(), reply.trim()], ["A75", "A76"]);
     let whole = ["agent", "exec", "-n", &name, "--", "sh", "-c", "cat .tasks/message-*/*.txt"];

@@ -6,7 +6,7 @@
 //! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
 //! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
 //! `halting.rs` ends an agent that ignores a cancel. `message.rs` sends messages, and
-//! `attachments.rs` stores their files.
+//! `attachments.rs` stores their files. `long_text.rs` shortens texts that a runtime would refuse.
 //! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
 //! `owners.rs` links accounts and admits persons, and `qr_image.rs` reads the codes to scan.
 //! `open_calls.rs` limits the calls that outlast their callers.
@@ -24,6 +24,7 @@ mod halting;
 mod held_response;
 mod key;
 pub(crate) mod logs;
+mod long_text;
 pub(crate) mod message;
 mod open_calls;
 mod owners;

@@ -318,6 +318,15 @@ impl TaskFolder {
         opened.map_err(|error| format!("the task's folder cannot be created: {error}"))
     }
 
+    /// Writes a file into the folder.
+    ///
+    /// # Errors
+    /// Returns the reason for the failure of the attempt.
+    pub async fn write(&self, file: &'static str, text: String) -> Result<(), String> {
+        let written = self.change(move |_, all, name| all.write(name, file, 0, text.as_bytes()));
+        written.await.map_err(|error| format!("the task's folder does not take {file}: {error}"))
+    }
+
     fn store(
         &self,
         folders: &TaskFolders,
@@ -357,10 +366,11 @@ impl TaskFolder {
             }
         };
         let start: Vec<u8> = archive.read(REPLY, 0)?;
-        let start: &str = start.utf8_chunks().next().map_or("", |it| it.valid());
         let archive: TaskArchive = archive.describe(self.revision);
-        let mut answer: RunAttemptResponse = ended(End::Replied, start.to_owned());
-        answer.is_cut = answer.text.len() as u64 != archive.result_bytes;
+        let mut answer: RunAttemptResponse =
+            ended(End::Replied, String::from_utf8_lossy(&start).into_owned());
+        answer.is_cut =
+            answer.text.len() as u64 != archive.result_bytes || answer.text.as_bytes() != start;
         answer.archive = Some(archive);
         Ok(answer)
     }
