@@ -28,7 +28,7 @@ pub struct Message {
 /// The end of an agent's work on a message.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The agent replies with this text.
+    /// The agent replies with this text. In a chat, a final `…` marks a cut reply.
     Reply(String),
     /// The agent reports this error.
     Fail(String),

@@ -3,6 +3,8 @@
 //! The id of a response names the agent and its session, so any node can continue the chain. The id
 //! never opens a session that a client has named, because such names can be guessed.
 //!
+//! The item of a response has the same id behind its prefix, so an `item_reference` works alike.
+//!
 //! An agent cannot go back to an earlier reply. Two branches would see each other's messages, so a
 //! node refuses an id that it has already continued.
 
@@ -26,6 +28,8 @@ use super::{
 };
 
 const FIELD: &str = "previous_response_id";
+/// Libraries that send references do so only for stored responses.
+const WAY_OUT: &str = "send the history, with `store: false`";
 /// Most continued ids that a node remembers.
 const CONTINUED_MAX: usize = 100_000;
 /// Numbers of hexadecimal digits in an id. Clients keep ids, so no release may change the layout.
@@ -80,8 +84,8 @@ impl Chain {
             Session::Named(name) => Self::Named(digits(name.as_str(), CHAIN_DIGITS)),
         };
         let Some(id) = prompt.previous_response_id.as_deref() else { return Ok(own) };
-        let (chain, agent): (Self, &str) =
-            parse(id).ok_or_else(|| not_found(id, "is no id of this cluster: send the history"))?;
+        let unknown = || not_found(id, &format!("is no id of this cluster: {WAY_OUT}"));
+        let (chain, agent): (Self, &str) = parse(id).ok_or_else(unknown)?;
         match (&chain, &own) {
             (Self::Unstored, _) => {
                 return Err(not_found(id, "had `store: false`: send the history"));
@@ -98,13 +102,14 @@ impl Chain {
         let names: Vec<String> =
             members(client, &prompt.to).await?.iter().map(|it| shortened(&it.name)).collect();
         let Some(name) = names.iter().find(|name| digits(name, AGENT_DIGITS) == agent) else {
-            return Err(not_found(id, &format!("is of no agent {}: send the history", prompt.to)));
+            return Err(not_found(id, &format!("is of no agent {}: {WAY_OUT}", prompt.to)));
         };
         prompt.to = parse_group("model", name)?;
         Ok(chain)
     }
 
-    pub(super) fn response_id(&self, origin: &Origin) -> String {
+    /// Returns the id of a response and of its item, without their prefixes.
+    pub(super) fn id_of(&self, origin: &Origin) -> String {
         let (kind, chain): (u8, &str) = match self {
             Self::Unstored => (0, &origin.id),
             Self::New => (1, &origin.id),
@@ -112,7 +117,7 @@ impl Chain {
             Self::Named(hash) => (2, hash),
         };
         let agent: String = digits(&origin.agent, AGENT_DIGITS);
-        format!("resp_{kind}{chain}{agent}{}", &origin.id[..TURN_DIGITS])
+        format!("{kind}{chain}{agent}{}", &origin.id[..TURN_DIGITS])
     }
 }
 
@@ -156,7 +161,7 @@ impl Claim {
         }
         let why: String = format!(
             "{FIELD}: another request has continued this response, and an agent's conversation \
-             cannot branch: name the latest response, or send the history"
+             cannot branch: name the latest response, or {WAY_OUT}"
         );
         Err(Refusal::new(StatusCode::CONFLICT, "RESPONSE_CONTINUED", why))
     }

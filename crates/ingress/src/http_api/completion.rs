@@ -21,6 +21,10 @@ fn event(data: &Value) -> String {
     format!("data: {data}\n\n")
 }
 
+fn ending(reply: &Reply) -> &'static str {
+    if reply.is_cut { "length" } else { "stop" }
+}
+
 /// Adds the fields that are known only at the end of the turn.
 fn completed(mut object: Value, reply: &Reply) -> Value {
     let Usage { input, cached, output, total, .. } = reply.usage;
@@ -30,9 +34,7 @@ fn completed(mut object: Value, reply: &Reply) -> Value {
         "total_tokens": total,
         "prompt_tokens_details": {"cached_tokens": cached},
     });
-    if reply.is_inexact {
-        object["inexact"] = true.into();
-    }
+    reply.mark(&mut object);
     object
 }
 
@@ -51,7 +53,7 @@ impl Completion {
 impl Writer for Completion {
     fn whole(&mut self, reply: &Reply) -> Value {
         let message: Value = json!({"role": "assistant", "content": reply.text});
-        let choice: Value = json!({"index": 0, "message": message, "finish_reason": "stop"});
+        let choice: Value = json!({"index": 0, "message": message, "finish_reason": ending(reply)});
         completed(self.object("chat.completion", &[choice]), reply)
     }
 
@@ -64,7 +66,7 @@ impl Writer for Completion {
     }
 
     fn closing(&mut self, reply: &Reply) -> String {
-        let stop: Value = self.chunk(&json!({}), Some("stop"));
+        let stop: Value = self.chunk(&json!({}), Some(ending(reply)));
         let events: String = if self.wants_usage_chunk {
             event(&stop) + &event(&completed(self.object(CHUNK, &[]), reply))
         } else {

@@ -47,8 +47,20 @@ impl Refusal {
         Self { may_repeat: false, ..self }
     }
 
-    /// Forbids a repeat by the status, for clients that repeat after every 5xx but not after 409.
+    /// Returns whether a repeat is forbidden, but a client that reads only the status may send one.
+    pub(super) fn invites_forbidden_repeat(&self) -> bool {
+        !self.may_repeat && matches!(self.status.as_u16(), 408 | 409 | 429 | 500..)
+    }
+
+    /// Forbids a repeat by the status. Only 400 suits all clients, because Vercel's AI SDK repeats
+    /// after 409, and LangChain for JavaScript after 422 and 424.
     pub(super) fn with_final_status(self) -> Self {
+        let invites = self.invites_forbidden_repeat();
+        Self { status: if invites { StatusCode::BAD_REQUEST } else { self.status }, ..self }
+    }
+
+    /// Forbids a repeat by the status that release 0.4.0 has promised to LangChain for JavaScript.
+    pub(super) fn with_langchain_status(self) -> Self {
         let invites_repeat: bool = self.status.is_server_error() && !self.may_repeat;
         Self { status: if invites_repeat { StatusCode::CONFLICT } else { self.status }, ..self }
     }

@@ -1,15 +1,19 @@
 //! Lets the repeat of a request take over the turn of its first attempt.
 //!
 //! # Problem
-//! The libraries of OpenAI repeat a request after a timeout, and send no idempotency key. Equal
-//! bytes alone prove nothing, because a person may say "yes" twice, and so may two persons.
+//! Libraries repeat a request after a timeout, many also after any 5xx, and they send no
+//! idempotency key. Equal bytes alone prove nothing, because a person may say "yes" twice, and so
+//! may two persons.
 //!
 //! # Choice
 //! A request without a key takes a turn over only if all of these hold:
 //! - Token, path, session and body are the same.
 //! - The client has hung up or run out of time before it got an answer.
-//! - `x-stainless-retry-count` has risen. LangChain for JavaScript, and so n8n, always sends 0, so
-//!   its repeat must come within the pause that this library makes.
+//! - `x-stainless-retry-count` has risen. The repeat of a client that does not count its attempts
+//!   must come within the pause that libraries make.
+//!
+//! Such a client may also ignore `x-should-retry`. So its repeat of a failed turn gets the same
+//! error once more, with a status that ends the repeats.
 //!
 //! # Guarantees
 //! Without a key, only one waiting client gets the answer of a turn. The table is in the memory of
@@ -33,6 +37,8 @@ const KEPT_FOR_KEY: Duration = Duration::from_secs(600);
 const KEPT_FOR_COUNT: Duration = Duration::from_secs(60);
 /// Time that an uncounted repeat may need beyond its pause, in seconds.
 const CONNECTING_SECONDS: u64 = 3;
+/// Shortest pause of a library after an error. An earlier request is the next one of a loop.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// Most bytes of the turns for which no request waits.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// Bytes that an entry counts beside its texts.
@@ -51,7 +57,6 @@ enum Sign {
     Count(u32),
     /// The client repeats after at most 2 s, then 4 s, and so on.
     Pause,
-    None,
 }
 
 /// The facts that tell a request from all others.
@@ -75,6 +80,8 @@ struct Entry {
     repeats: u32,
     /// Time at which that request ended.
     left: Option<Instant>,
+    /// The error that the client has got, and must not answer with a repeat.
+    failure: Option<Refusal>,
 }
 
 #[derive(Default)]
@@ -102,8 +109,8 @@ fn hash(parts: &[&[u8]]) -> Hash {
     parts.iter().fold(Sha256::new(), add).finalize().into()
 }
 
-/// Returns whether a client repeats requests without counting them or reading `x-should-retry`.
-pub(super) fn repeats_blindly(head: &Parts) -> bool {
+/// Returns whether the client is LangChain for JavaScript, which counts each attempt as its first.
+pub(super) fn is_langchain(head: &Parts) -> bool {
     head.headers.get("user-agent").is_some_and(|it| it.as_bytes().starts_with(b"langchainjs"))
 }
 
@@ -114,9 +121,9 @@ impl Fingerprint {
         let content: Hash =
             hash(&[&grant, head.uri.path().as_bytes(), text("fleet-session")?.as_bytes(), body]);
         let (sign, lookup): (Sign, Hash) = match text("idempotency-key")? {
-            "" if repeats_blindly(head) => (Sign::Pause, content),
+            "" if is_langchain(head) => (Sign::Pause, content),
             "" => {
-                (text("x-stainless-retry-count")?.parse().map_or(Sign::None, Sign::Count), content)
+                (text("x-stainless-retry-count")?.parse().map_or(Sign::Pause, Sign::Count), content)
             }
             key => (Sign::Key, hash(&[&grant, key.as_bytes()])),
         };
@@ -147,7 +154,7 @@ impl Entry {
         let kept: Duration = match self.request.sign {
             Sign::Key => KEPT_FOR_KEY,
             Sign::Pause => Duration::from_secs((2 << self.repeats.min(5)) + CONNECTING_SECONDS),
-            Sign::Count(_) | Sign::None => KEPT_FOR_COUNT,
+            Sign::Count(_) => KEPT_FOR_COUNT,
         };
         self.left.is_some_and(|time| time.elapsed() > kept) || self.turn.is_void()
     }
@@ -165,6 +172,17 @@ impl Entry {
 }
 
 impl Table {
+    /// Returns the error for a request that repeats a failed turn. Each failure stops one request.
+    fn take_failure(&mut self, request: &Fingerprint) -> Option<Refusal> {
+        let mut earlier = self.entries.range((request.lookup, 0)..=(request.lookup, u64::MAX));
+        let slot: Slot = *earlier.find(|(_, it)| it.failure.is_some() && it.awaits(request))?.0;
+        let entry = self.entries.remove(&slot)?;
+        let has_paused = entry.left?.elapsed() >= BACKOFF_MIN;
+        let mut failure = entry.failure.filter(|_| has_paused)?.with_final_status();
+        failure.why += ". This repeat has run no turn; send the request again for a new turn";
+        Some(failure)
+    }
+
     /// Drops expired entries. Each grant keeps its newest entries within its share of the memory.
     fn sweep(&mut self) {
         self.entries.retain(|_, entry| !entry.is_over());
@@ -220,40 +238,52 @@ impl Repeats {
         let holder: u64 = table.requests;
         let own: Slot = (request.lookup, holder);
         let ticket = |slot: Slot| -> Ticket { Ticket { repeats: self.clone(), slot, holder } };
+        if let Some(failure) = table.take_failure(&request) {
+            return Err(failure);
+        }
         let mut earlier = table.entries.range_mut((request.lookup, 0)..own);
-        if let Some((slot, entry)) = earlier.rfind(|(_, entry)| entry.awaits(&request)) {
+        if let Some((slot, entry)) =
+            earlier.rfind(|(_, entry)| entry.failure.is_none() && entry.awaits(&request))
+        {
             if entry.request.content != request.content {
                 let why: &str = "Idempotency-Key: another request had this key: use a new key";
                 return Err(Refusal::new(StatusCode::BAD_REQUEST, "REQUEST_ID_REUSED", why));
             }
             let repeats: u32 = entry.repeats.saturating_add(1);
-            *entry = Entry { turn: entry.turn.clone(), request, holder, repeats, left: None };
+            *entry = Entry {
+                turn: entry.turn.clone(),
+                request,
+                holder,
+                repeats,
+                left: None,
+                failure: None,
+            };
             return Ok((entry.turn.clone(), ticket(*slot)));
         }
         let turn: Turn = begin(request.turn_id())?;
-        if request.sign != Sign::None {
-            let entry: Entry =
-                Entry { turn: turn.clone(), request, holder, repeats: 0, left: None };
-            table.entries.insert(own, entry);
-            if !std::mem::replace(&mut table.is_swept, true) {
-                tokio::spawn(self.clone().sweep_until_empty());
-            }
+        let entry =
+            Entry { turn: turn.clone(), request, holder, repeats: 0, left: None, failure: None };
+        table.entries.insert(own, entry);
+        if !std::mem::replace(&mut table.is_swept, true) {
+            tokio::spawn(self.clone().sweep_until_empty());
         }
         Ok((turn, ticket(own)))
     }
 }
 
 impl Ticket {
-    /// Notes that the client gets its status now, after which no library repeats a request.
-    pub(super) fn answered(self) {
+    /// Notes that the client gets its status now. `failure` is an error that may cause a repeat.
+    pub(super) fn answered(self, failure: Option<Refusal>) {
         let is_done = |entry: &Entry| -> bool {
             entry.holder == self.holder
                 && entry.request.sign != Sign::Key
                 && !entry.request.has_given_up()
         };
         let mut table: MutexGuard<'_, Table> = self.repeats.table();
-        if table.entries.get(&self.slot).is_some_and(is_done) {
-            table.entries.remove(&self.slot);
+        match table.entries.get_mut(&self.slot).filter(|entry| is_done(entry)) {
+            Some(it) if failure.is_some() && it.request.sign == Sign::Pause => it.failure = failure,
+            Some(_) => drop(table.entries.remove(&self.slot)),
+            None => {}
         }
     }
 }

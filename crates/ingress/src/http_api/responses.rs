@@ -22,6 +22,10 @@ fn part(text: &str) -> Value {
     json!({"type": "output_text", "text": text, "annotations": []})
 }
 
+fn status(reply: &Reply) -> &'static str {
+    if reply.is_cut { "incomplete" } else { "completed" }
+}
+
 impl ResponseWriter {
     pub(super) fn new(
         origin: Origin,
@@ -29,8 +33,9 @@ impl ResponseWriter {
         previous: Option<String>,
         claim: Option<Claim>,
     ) -> Self {
+        let id = chain.id_of(&origin);
         let empty: Value = json!({
-            "id": chain.response_id(&origin),
+            "id": format!("resp_{id}"),
             "object": "response",
             "created_at": origin.created,
             "model": origin.agent,
@@ -45,7 +50,7 @@ impl ResponseWriter {
             "tool_choice": "none",
             "parallel_tool_calls": false,
         });
-        Self { empty, item_id: format!("msg_{}", origin.id), sequence: 0, claim }
+        Self { empty, item_id: format!("msg_{id}"), sequence: 0, claim }
     }
 
     fn item(&self, status: &str, content: &[Value]) -> Value {
@@ -80,8 +85,8 @@ impl Writer for ResponseWriter {
         }
         let Usage { input, cached, cache_write, output, total } = reply.usage;
         let mut response: Value = self.empty.clone();
-        response["status"] = "completed".into();
-        response["output"] = json!([self.item("completed", &[part(&reply.text)])]);
+        response["status"] = status(reply).into();
+        response["output"] = json!([self.item(status(reply), &[part(&reply.text)])]);
         response["usage"] = json!({
             "input_tokens": input,
             "input_tokens_details": {"cached_tokens": cached, "cache_write_tokens": cache_write},
@@ -89,9 +94,10 @@ impl Writer for ResponseWriter {
             "output_tokens_details": {"reasoning_tokens": 0},
             "total_tokens": total,
         });
-        if reply.is_inexact {
-            response["inexact"] = true.into();
+        if reply.is_cut {
+            response["incomplete_details"] = json!({"reason": "max_output_tokens"});
         }
+        reply.mark(&mut response);
         response
     }
 
@@ -114,7 +120,7 @@ impl Writer for ResponseWriter {
         self.text_event("response.output_text.done", json!({"text": reply.text, "logprobs": []}))
             + &self.text_event("response.content_part.done", json!({"part": part(&reply.text)}))
             + &self.event("response.output_item.done", item)
-            + &self.event("response.completed", json!({"response": response}))
+            + &self.event(&format!("response.{}", status(reply)), json!({"response": response}))
     }
 
     fn failure(&mut self, refusal: &Refusal) -> String {

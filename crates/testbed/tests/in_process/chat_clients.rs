@@ -1,7 +1,7 @@
 //! Clients of OpenAI work with their defaults, and their repeats run no second turn.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     sync::{
         Arc,
@@ -253,16 +253,59 @@ fn histories_tools_and_files_of_common_clients_arrive() {
     });
 }
 
+fn in_checkout(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+/// Installs libraries, and returns their folder.
+fn install(tool: &str) -> PathBuf {
+    let installer = in_checkout("scripts/lib/install-model-tool");
+    let installed = Command::new(installer).arg(tool).output().unwrap();
+    assert!(installed.status.success(), "{installed:?}");
+    str::from_utf8(&installed.stdout).unwrap().trim().into()
+}
+
+/// Runs a program that calls the second node.
+async fn run_client(bed: &Testbed, program: &mut Command) {
+    let mut client = program
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
+        .env("OPENAI_BASE_URL", format!("https://{}/v1", bed.node(2).public.address()))
+        .env("OPENAI_API_KEY", bed.grant("library", GrantRole::Caller, &[]).await)
+        .env("SSL_CERT_FILE", &bed.node(2).public_certificate)
+        .env("NODE_EXTRA_CA_CERTS", &bed.node(2).public_certificate)
+        .spawn()
+        .unwrap();
+    // The paused clock would race ahead of another process. At half the real speed, the node still
+    // sees the pauses between repeats.
+    while client.try_wait().unwrap().is_none() {
+        spawn_blocking(|| std::thread::sleep(Duration::from_millis(20))).await.unwrap();
+        sleep(Duration::from_millis(10)).await;
+    }
+    assert!(client.wait().unwrap().success());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_ai_sdk_holds_a_conversation_and_runs_a_failed_turn_once() {
+    let folder = install("ai-sdk");
+    run(async |bed| {
+        open_shop(bed).await;
+        let script = in_checkout("crates/testbed/tests/chat_clients.mjs");
+        run_client(bed, Command::new("node").arg(script).arg(&folder)).await;
+        assert_eq!(bed.received("bank/clerk").len(), 6, "one turn for each failing call");
+        let all = [1, 2, 3].into_iter().flat_map(|it| bed.received(&format!("shop/web-{it}")));
+        let talk: Vec<_> = all.filter(|it| it.text.contains("talk")).collect();
+        assert!(talk.len() == 3 && talk.iter().all(|it| it.session == talk[0].session), "{talk:?}");
+        assert_eq!(talk[1].text, "talk two");
+        assert_has(&talk[2].text, "be brief\n\n[user]\ntalk three");
+    });
+}
+
 #[test]
 #[ignore = "needs root"]
 fn the_real_libraries_work_with_their_defaults() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let installed = Command::new(root.join("scripts/lib/install-model-tool"))
-        .arg("libraries")
-        .output()
-        .unwrap();
-    assert!(installed.status.success(), "{installed:?}");
-    let folder = String::from_utf8(installed.stdout).unwrap();
+    let folder = install("libraries");
     run(async |bed| {
         open_shop(bed).await;
         bed.script("shop/web-2", async |_| {
@@ -280,20 +323,8 @@ fn the_real_libraries_work_with_their_defaults() {
                 Outcome::Reply("sent".into())
             }
         });
-        let mut python = Command::new(format!("{}/bin/python", folder.trim()))
-            .arg(root.join("crates/testbed/tests/chat_clients.py"))
-            .env_clear()
-            .env("OPENAI_BASE_URL", format!("https://{}/v1", bed.node(2).public.address()))
-            .env("OPENAI_API_KEY", bed.grant("python", GrantRole::Caller, &[]).await)
-            .env("SSL_CERT_FILE", &bed.node(2).public_certificate)
-            .spawn()
-            .unwrap();
-        // The paused clock would race ahead of another process.
-        while python.try_wait().unwrap().is_none() {
-            spawn_blocking(|| std::thread::sleep(Duration::from_millis(20))).await.unwrap();
-            sleep(Duration::from_millis(1)).await;
-        }
-        assert!(python.wait().unwrap().success());
+        let script = in_checkout("crates/testbed/tests/chat_clients.py");
+        run_client(bed, Command::new(folder.join("bin/python")).arg(script)).await;
         assert_eq!(bed.received("bank/clerk").iter().filter(|it| it.text == "mail").count(), 1);
     });
 }
