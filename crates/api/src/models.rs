@@ -67,6 +67,9 @@ impl Api {
     ) -> Result<(), Status> {
         self.check_prices(models)?;
         self.check_quota("fleet", models.quota, models)?;
+        if models.repeats_chats.is_some() {
+            self.check_node_rules(fleet_core::rules::RULES_OF_CHAT_REPEATS)?;
+        }
         if !models.callers.is_empty() {
             self.check_node_rules(RULES_OF_TASKS)?;
         }

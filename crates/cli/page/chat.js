@@ -18,9 +18,10 @@ async function converse(agent, text, talk) {
   while (talk.children.length > BUBBLES_MAX) talk.firstChild.remove();
   talk.scrollTop = talk.scrollHeight;
   try {
-    for await (const { delta = "", reply } of stream(`act/${agent}`, session.signal, { method: "SendMessage", text })) {
+    for await (const { delta = "", reply, isRepeated } of stream(`act/${agent}`, session.signal, { method: "SendMessage", text })) {
       const answer = reply ?? bubble.textContent + delta;
       bubble.textContent = answer.length > ANSWER_MAX ? `${answer.slice(0, ANSWER_MAX)}…` : answer;
+      if (isRepeated) talk.append(element("p.dim", "The first answer was lost, so the agent may have acted twice."));
       if (reply === "") talk.append(element("p.dim", "The agent has finished without a word."));
       talk.scrollTop = talk.scrollHeight;
       if (reply !== undefined) return;

@@ -46,7 +46,7 @@ fn broke_off(status: &Status) -> bool {
 }
 
 /// Returns whether a failed attempt has certainly changed nothing.
-fn had_no_effect(status: &Status) -> bool {
+pub(crate) fn had_no_effect(status: &Status) -> bool {
     let mut causes = successors(status.source(), |cause| (*cause).source());
     let is_refused: bool = match reason(status).as_deref() {
         // The named node did not answer. Earlier releases do not say whether the call was sent.

@@ -59,6 +59,7 @@ pub(crate) async fn ask(client: &Client, audience: Audience, arguments: &Argumen
         text: arguments.text("text").into(),
         session: arguments.text("session").into(),
         request_id: audience.default_key(),
+        is_chat: true,
         ..Default::default()
     };
     let SubmitTaskResponse { name, replayed, .. } = tasks::submit(client, &to, rest).await?;
@@ -116,6 +117,9 @@ async fn report(client: &Client, task: &Task, place: Place<'_>) -> Outcome {
             Ok(format!("{subject} has succeeded. Your role may not read the reply."))
         }
         State::Succeeded => match results::show(client, task, place).await.map_err(Refusal::from) {
+            Ok(shown) if task.attempts > 1 => Ok(format!(
+                "{subject} has succeeded. Earlier attempts may have acted, too. {shown}"
+            )),
             Ok(shown) => Ok(format!("{subject} has succeeded. {shown}")),
             Err(Refusal(why)) => Err(Refusal(format!(
                 "{subject} has succeeded, so asking again would repeat the work. But get_task \

@@ -172,6 +172,13 @@ impl Api {
         Ok(names)
     }
 
+    /// Returns whether a request is a chat whose fleet forbids repeats.
+    fn is_single_chat(&self, request: &SubmitTaskRequest) -> Result<bool, Status> {
+        let fleet = resource::parse_fleet("parent", &request.parent)?;
+        let choice = |state: &State| state.fleets().get(&fleet)?.models.repeats_chats;
+        Ok(request.is_chat && request.attempts_max == 0 && self.raft.read(choice) == Some(false))
+    }
+
     /// Returns the terms of a request, without the tasks that must end first.
     fn terms(&self, caller: &Caller, request: &SubmitTaskRequest) -> Result<TaskTerms, Status> {
         check_text("text", &request.text, TASK_TEXT_BYTES_MAX)?;
@@ -180,6 +187,7 @@ impl Api {
         resource::parse_request_id(&request.request_id)?;
         let SubmitTaskRequest { each, at_once, attempts_max, even_if_failed, .. } = *request;
         check_attempts("attempts_max", attempts_max)?;
+        let attempts_max = if self.is_single_chat(request)? { 1 } else { attempts_max };
         if each && matches!(caller, Caller::Agent(_)) {
             let why = "an agent submits one task at a time: leave `each` out";
             return Err(status(Code::PermissionDenied, "NOT_ALLOWED", why, &[]));
@@ -196,6 +204,8 @@ impl Api {
         let content = SubmitTaskRequest {
             request_id: String::new(),
             upload_id: String::new(),
+            // Earlier releases have stored the fingerprints of questions without this field.
+            is_chat: false,
             ..request.clone()
         };
         let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
@@ -207,6 +217,8 @@ impl Api {
             even_if_failed,
             at_once: if each { or(at_once, AT_ONCE) } else { 0 },
             failures_max: or(attempts_max, usual.failures_max),
+            states_default_failures: attempts_max == usual.failures_max
+                && self.stores_stated_defaults(),
             attempt_ms: parse_time("attempt_timeout", request.attempt_timeout, 1)?
                 .unwrap_or(usual.attempt_ms),
             lifetime_ms: parse_time("ttl", request.ttl, 1)?.unwrap_or(usual.lifetime_ms),
@@ -214,6 +226,11 @@ impl Api {
             keep_ms: super::files::parse_keep(request.result_ttl)?,
             ..usual
         })
+    }
+
+    /// Returns whether all voters can tell a stated default of attempts from no statement.
+    pub(crate) fn stores_stated_defaults(&self) -> bool {
+        self.raft.rules() >= fleet_core::rules::RULES_OF_COMPATIBILITY
     }
 
     /// Returns the id of a submission.

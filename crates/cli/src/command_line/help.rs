@@ -19,7 +19,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Monitoring", "top web events usage audit notify"),
             ("Nodes and placement", "node placement rebalance failover port"),
             ("Access", "access context mcp"),
-            ("Setup of machines", "init token join doctor set-address run"),
+            ("Setup of machines", "init token join doctor set-address run compatibility"),
             ("Backup and recovery", "backup recover restore"),
             ("This program", "version completion"),
         ],
@@ -70,7 +70,7 @@ const DEFINITION: &[Group] = &[
         "max-agents max-memory max-cpus max-disk max-priority max-network max-waiting-tasks \
          remove-bounds",
     ),
-    ("Failover", "class home home-copy-age"),
+    ("Failover", "class home home-copy-age chat-repeats"),
     ("Rollout", "dry-run at-once trial no-wait timeout"),
 ];
 
@@ -81,7 +81,7 @@ fn option_groups(path: &str) -> &'static [Group] {
             DEFINITION
         }
         "task submit" => &[
-            ("Files", "file clean-workspace keep-result save overwrite"),
+            ("Files", "file clean-workspace keep-result save overwrite print"),
             ("Order and batches", "priority after even-if-failed each at-once"),
             ("Limits", "attempts attempt-timeout deadline"),
             WAITING,

@@ -37,8 +37,12 @@ fn check_models(fleet: &FleetName, old: &Models, new: &Models) -> Result<(), Rej
         return Ok(());
     }
     // Name the fields that deployers keep, so that any later field is reserved.
-    let new: Models =
-        Models { callers: old.callers.clone(), defaults: old.defaults, ..new.clone() };
+    let new: Models = Models {
+        callers: old.callers.clone(),
+        defaults: old.defaults,
+        repeats_chats: old.repeats_chats,
+        ..new.clone()
+    };
     let spec = |models: Models| FleetSpec { models, ..FleetSpec::default() };
     match spec(old.clone()).differing(&spec(new)).first() {
         Some(part) => refuse(fleet, format!("change `{}`", part.trim_start_matches("fleet."))),

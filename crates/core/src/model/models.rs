@@ -9,8 +9,8 @@ use super::{AgentDefaults, Bounds, Prices, Quota};
 use crate::{
     model::AgentSpec,
     rules::{
-        RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_MODELS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS,
-        needed_if,
+        RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS, RULES_OF_MODELS,
+        RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if,
     },
 };
 
@@ -73,6 +73,8 @@ pub struct Models {
     pub bounds: Option<Bounds>,
     /// Network and limits for agents that do not state their own.
     pub defaults: AgentDefaults,
+    /// Says whether chats are repeated after a lost reply; none for the cluster's default.
+    pub repeats_chats: Option<bool>,
 }
 
 impl Models {
@@ -85,6 +87,7 @@ impl Models {
             .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
             .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
+            .max(needed_if(self.repeats_chats.is_some(), RULES_OF_CHAT_REPEATS))
     }
 
     /// Returns whether a route has an optional setting.

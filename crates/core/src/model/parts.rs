@@ -267,7 +267,16 @@ impl Parts for FleetSpec {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
         let Self { settings, shared, labels, wants, ports, priority, models } = self;
-        let Models { routes, tokens_per_day, quota, prices, callers, bounds, defaults } = models;
+        let Models {
+            routes,
+            tokens_per_day,
+            quota,
+            prices,
+            callers,
+            bounds,
+            defaults,
+            repeats_chats,
+        } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
         chooser.field("fleet.labels", labels, &other.labels);
@@ -282,6 +291,7 @@ impl Parts for FleetSpec {
         offer_quota("fleet", quota, &other.models.quota, chooser);
         chooser.map("fleet.prices", &mut prices.0, &other.models.prices.0);
         chooser.field("fleet.callers", callers, &other.models.callers);
+        chooser.field("fleet.chat_repeats", repeats_chats, &other.models.repeats_chats);
     }
 }
 
@@ -311,6 +321,7 @@ pub(crate) fn may_fail(part: &str) -> bool {
     const HARMLESS: &[&str] = &[
         "spec.description",
         "fleet.callers",
+        "fleet.chat_repeats",
         "fleet.bounds",
         "fleet.network",
         "fleet.limits",

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use fleet_client::chat::REPEATS_HEADER;
+use fleet_proto::v1::ChatRepeats;
 use futures::{StreamExt, stream};
 use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
@@ -20,7 +22,7 @@ use super::{
     header, json_response,
     prompt::{Api, Envelope, Prompt},
     refusal::Refusal,
-    repeats::{Fingerprint, Ticket, repeats_blindly},
+    repeats::{Fingerprint, Ticket, is_langchain},
     responses::ResponseWriter,
     senders::Admitted,
     stream_response,
@@ -116,6 +118,18 @@ async fn parse(
     spawn_blocking(guarded).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
 }
 
+/// Reads the header `Fleet-Failure-Status`.
+fn wants_final_status(head: &Parts) -> Result<bool, Refusal> {
+    match header(head, "fleet-failure-status")? {
+        None => Ok(false),
+        Some("400") => Ok(true),
+        Some(other) => {
+            let why = format!("\"{other:.40}\" is no choice: write 400, or leave the header out");
+            Err(Refusal::invalid_field("Fleet-Failure-Status", &why))
+        }
+    }
+}
+
 impl HttpApi {
     pub(super) async fn chat(
         &self,
@@ -125,11 +139,19 @@ impl HttpApi {
         api: Api,
         ignores_user: bool,
     ) -> Answer {
-        let session: Option<String> = header(head, "fleet-session")?.map(str::to_owned);
+        let envelope = Envelope {
+            api,
+            session: header(head, "fleet-session")?.map(str::to_owned),
+            ignores_user,
+            repeats: ChatRepeats::from_word(header(head, REPEATS_HEADER)?.unwrap_or("default"))
+                .map_err(|why| Refusal::invalid_field("Fleet-Repeats", &why))?,
+            repeats_on_older_nodes: self.backend.chats_run_once() == Some(false),
+        };
+        let wants_final_status = wants_final_status(head)?;
         let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
         let arrived: Instant = Instant::now();
         let (mut prompt, fingerprint): (Prompt, Fingerprint) =
-            parse(self, head.clone(), body, Envelope { api, session, ignores_user }).await?;
+            parse(self, head.clone(), body, envelope).await?;
         let chain: Chain = Chain::resolve(&sender.client, &mut prompt).await?;
         let previous: Option<String> = prompt.previous_response_id.take();
         let claim: Option<Claim> = previous
@@ -155,8 +177,13 @@ impl HttpApi {
                 output.into_whole(&agent, arrived).await
             }
         };
-        let answer: Answer = answering.await;
-        ticket.answered();
-        answer.map_err(|it| if repeats_blindly(head) { it.with_final_status() } else { it })
+        let (answer, failure): (Answer, Option<Refusal>) = match answering.await {
+            Ok(response) => (Ok(response), None),
+            Err(it) if wants_final_status => (Err(it.with_final_status()), None),
+            Err(it) if is_langchain(head) => (Err(it.with_langchain_status()), None),
+            Err(it) => (Err(it.clone()), Some(it).filter(Refusal::invites_forbidden_repeat)),
+        };
+        ticket.answered(failure);
+        answer
     }
 }

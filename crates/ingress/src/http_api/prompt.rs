@@ -1,7 +1,7 @@
 //! Reads a request for a chat completion or a response, and makes one message for an agent of it.
 
 use fleet_mcp::tasks::parse_group;
-use fleet_proto::v1::Attachment;
+use fleet_proto::v1::{Attachment, ChatRepeats};
 use fleet_types::{Group, SessionName, limits::MESSAGE_TEXT_BYTES_MAX};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -25,6 +25,10 @@ pub(super) struct Envelope {
     /// Value of the header `Fleet-Session`.
     pub(super) session: Option<String>,
     pub(super) ignores_user: bool,
+    /// Value of the header `Fleet-Repeats`.
+    pub(super) repeats: ChatRepeats,
+    /// The cluster's default, for voters of earlier releases.
+    pub(super) repeats_on_older_nodes: bool,
 }
 
 /// The fields that matter. Settings of a model, such as `temperature`, are the agent's own affair.
@@ -74,6 +78,8 @@ pub(super) struct Prompt {
     /// True if a stream must end with a chunk that has only the usage.
     pub(super) wants_usage_chunk: bool,
     pub(super) wants_json: bool,
+    pub(super) repeats: ChatRepeats,
+    pub(super) repeats_on_older_nodes: bool,
 }
 
 impl Request {
@@ -160,6 +166,22 @@ impl Request {
         }
     }
 
+    /// Lets the last `item_reference` continue its conversation, like a `previous_response_id`.
+    ///
+    /// The agent remembers the items up to that reference. Instructions stay, because they may
+    /// differ in each request.
+    fn follow_reference(&mut self, session: &Session) {
+        let is_reference = |item: &Value| item["type"] == "item_reference";
+        let Some(last) = self.messages.iter().rposition(is_reference) else { return };
+        if !matches!(session, Session::Named(_)) && self.previous_response_id.is_none() {
+            let id = self.messages[last]["id"].as_str().unwrap_or_default();
+            self.previous_response_id = Some(id.replacen("msg_", "resp_", 1));
+        }
+        let news = self.messages.split_off(last + 1);
+        self.messages.retain(|item| item["role"] == "system" || item["role"] == "developer");
+        self.messages.extend(news);
+    }
+
     fn conversation(&self) -> Option<&str> {
         let id: &Value = self.conversation.get("id").unwrap_or(&self.conversation);
         id.as_str().filter(|id| !id.is_empty())
@@ -186,10 +208,13 @@ impl Request {
 
 impl Prompt {
     pub(super) fn read(body: &[u8], envelope: &Envelope) -> Result<Self, Refusal> {
-        let request: Request = Request::parse(body, envelope.api)?;
+        let mut request: Request = Request::parse(body, envelope.api)?;
         request.check()?;
         let to: Group = parse_group("model", &request.model)?;
         let session: Session = request.session(envelope);
+        if envelope.api == Api::Responses {
+            request.follow_reference(&session);
+        }
         let has_only_news: bool =
             request.previous_response_id.is_some() || request.conversation().is_some();
         let stated: &[Value] = match session {
@@ -222,6 +247,8 @@ impl Prompt {
             is_streamed: request.stream.unwrap_or_default(),
             wants_usage_chunk: request.stream_options["include_usage"] == true,
             wants_json: demand.is_some(),
+            repeats: envelope.repeats,
+            repeats_on_older_nodes: envelope.repeats_on_older_nodes,
             previous_response_id: request.previous_response_id,
         })
     }

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use fleet_client::Client;
-use fleet_proto::v1::{SendMessageResponse, TokenCounts, send_message_response::Part};
+use fleet_proto::{
+    resource::shortened,
+    v1::{SendMessageResponse, TokenCounts, send_message_response::Part},
+};
 use fleet_runtime::clock;
 use http::StatusCode;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use tokio::sync::watch;
 
 use super::{
-    delivery::{Answers, Delivery},
+    delivery,
     prompt::Prompt,
     refusal::Refusal,
     senders::{Admitted, Place},
@@ -48,7 +52,22 @@ pub(super) struct Reply {
     /// All zero if the usage is unknown, because clients fail on an absent usage.
     pub(super) usage: Usage,
     /// True if the host has replaced bytes that were no UTF-8.
-    pub(super) is_inexact: bool,
+    is_inexact: bool,
+    /// True if the turn may have run twice.
+    is_repeated: bool,
+    /// True if the text ends at the model's limit of output tokens.
+    pub(super) is_cut: bool,
+}
+
+impl Reply {
+    /// Adds the fields that OpenAI does not have to an answer.
+    pub(super) fn mark(&self, answer: &mut Value) {
+        for (field, is_set) in [("inexact", self.is_inexact), ("repeated", self.is_repeated)] {
+            if is_set {
+                answer[field] = true.into();
+            }
+        }
+    }
 }
 
 /// News of a turn.
@@ -116,20 +135,22 @@ fn stopped() -> Refusal {
 /// Delivers the message, publishes the deltas, and returns the reply.
 async fn follow(
     client: &Client,
-    prompt: Prompt,
+    mut prompt: Prompt,
     id: String,
     progress: &watch::Sender<Progress>,
 ) -> Result<Reply, Refusal> {
     let shows_deltas: bool = prompt.shows_deltas();
     let wants_json: bool = prompt.wants_json;
-    let mut delivery: Delivery = Delivery::new(client, prompt, &id).await?;
-    let sent: Result<Answers, Refusal> = delivery.send().await;
-    progress.send_modify(|it| it.may_have_arrived = sent.is_ok() || delivery.may_have_arrived);
-    let mut answers: Answers = sent?;
-    let origin: Origin = Origin { id, agent: delivery.agent(), created: clock::now().0 / 1_000 };
+    let mut chat = delivery::prepare(client, &mut prompt, &id).await?;
+    let sent = delivery::send(client, &prompt, &mut chat).await;
+    progress.send_modify(|it| it.may_have_arrived = chat.may_have_arrived());
+    sent?;
+    let agent = shortened(&chat.request().name);
+    let origin: Origin = Origin { id, agent, created: clock::now().0 / 1_000 };
     progress.send_modify(|it| it.origin = Some(origin));
     loop {
-        let answer: SendMessageResponse = delivery.next(&mut answers).await?;
+        let answer: SendMessageResponse =
+            chat.next_part().await.map_err(|it| Refusal::from(it).without_repetition())?;
         let has_room: bool = progress.borrow().deltas.len() < DELTAS_BYTES_MAX;
         match answer.part {
             Some(Part::Reply(text)) => {
@@ -137,6 +158,8 @@ async fn follow(
                     text: if wants_json { only_json(&text)? } else { text },
                     usage: answer.usage.as_ref().map(Usage::from).unwrap_or_default(),
                     is_inexact: answer.is_inexact,
+                    is_repeated: answer.is_repeated,
+                    is_cut: answer.is_cut,
                 });
             }
             Some(Part::Delta(text)) if shows_deltas && has_room => {

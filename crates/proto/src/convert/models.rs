@@ -158,6 +158,7 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
         bounds: fleet.bounds.map(super::bounds::parse).transpose()?,
         defaults: super::bounds::parse_defaults(fleet)?,
         callers,
+        repeats_chats: crate::v1::ChatRepeats::parse("fleet.chat_repeats", fleet.chat_repeats)?,
     })
 }
 

@@ -153,3 +153,11 @@ pub fn operations() -> Vec<Op> {
 fn owner() -> Op {
     Op::CreateGrant(CreateGrant { grant: Grant { role: GrantRole::Owner, ..grant() }, ttl_ms: 0 })
 }
+
+pub fn fleet_without_repeats() -> Option<Record> {
+    super::records().into_iter().find_map(|record| {
+        let Record::Fleet(mut fleet) = record else { return None };
+        fleet.models.repeats_chats = Some(false);
+        Some(Record::Fleet(fleet))
+    })
+}

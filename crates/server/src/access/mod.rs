@@ -9,10 +9,12 @@
 //! The agent's node refuses the call if the agent has just left. Then nothing has reached the
 //! agent, so the call begins again with step 1.
 //!
+//! `chat.rs` decides about the repeats of messages.
 //! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
 //!
 //! This folder imports no other folder.
 
+mod chat;
 mod local;
 mod open;
 mod route;
@@ -30,9 +32,9 @@ use fleet_proto::{
     host::route_service_server::RouteServiceServer,
     resource,
     v1::{
-        AdmitPersonRequest, AdmitPersonResponse, Attachment, ExecRequest, ExecResponse,
-        InvokeToolRequest, InvokeToolResponse, LinkChannelRequest, LinkChannelResponse,
-        ListToolsRequest, ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
+        AdmitPersonRequest, AdmitPersonResponse, ExecRequest, ExecResponse, InvokeToolRequest,
+        InvokeToolResponse, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
+        ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
         OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest, ResetConfigResponse,
         SendMessageRequest, SendMessageResponse, WaitingPerson,
         access_service_client::AccessServiceClient,
@@ -91,16 +93,21 @@ fn explained(refusal: Status, place: &Place) -> Status {
             status(Code::FailedPrecondition, "BUILD_TOO_OLD", why, &[("node", node)])
         }
         Code::Unavailable if reason(&refusal).is_none() => {
-            let why = format!(
-                "node {node}, which has the agent, does not answer at {} ({})",
-                place.api_address,
-                fleet_client::cause(&refusal)
-            );
-            let outcome: &str = if never_sent(&refusal) { "none" } else { "unknown" };
-            status(Code::Unavailable, "AGENT_AWAY", why, &[("node", node), ("outcome", outcome)])
+            node_away(&refusal, place, if never_sent(&refusal) { "none" } else { "unknown" })
         }
         _ => refusal,
     }
+}
+
+/// Returns the refusal for an agent whose node does not answer.
+fn node_away(error: &Status, place: &Place, outcome: &str) -> Status {
+    let node = &place.node_display_name;
+    let why = format!(
+        "node {node}, which has the agent, does not answer at {} ({})",
+        place.api_address,
+        fleet_client::cause(error)
+    );
+    status(Code::Unavailable, "AGENT_AWAY", why, &[("node", node), ("outcome", outcome)])
 }
 
 /// Gives a broken connection the code `UNAVAILABLE`, for a call that is safe to repeat.
@@ -407,25 +414,10 @@ impl AccessService for Agents {
         {
             set_apart(&mut message, &caller.name(), caller.role());
         }
-        let message = &message;
-        let send = |id: AgentId, answering| {
-            let sent = async move {
-                let Answering::There(mut client, place) = answering else {
-                    return self.host.send_message(&id, message.clone()).await;
-                };
-                let mut packed: SendMessageRequest = message.clone();
-                let files: Vec<Attachment> = mem::take(&mut packed.attachments);
-                packed.attach(files);
-                let node: String = format!("node {}", place.node_display_name);
-                let answers: Response<Streaming<SendMessageResponse>> = client
-                    .send_message(forwarded(packed))
-                    .await
-                    .map_err(|refusal| message.explain_refusal(repeatable(refusal), &node))?;
-                Ok(self.relay_reply(id, place, answers.into_inner()))
-            };
-            sent.boxed()
-        };
-        Ok(Response::new(self.reach(&message.name, &headers, send).await?))
+        if hops(headers.as_ref()) > 0 {
+            return self.pass_message(&message, &headers).await.map(Response::new);
+        }
+        self.begin_chat(message).await
     }
 
     async fn list_tools(

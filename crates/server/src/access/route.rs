@@ -63,7 +63,15 @@ fn place(state: &State, id: &AgentId) -> Option<Place> {
     let is_stopped = agent.desired == Desired::Stopped;
     let is_moving = placement.evicting && !is_stopped && agent.lifecycle == Lifecycle::Live;
     let (node_display_name, api_address) = (node.name.to_string(), node.address.api.clone());
-    Some(Place { node_id: node.id.0, node_display_name, api_address, is_stopped, is_moving })
+    Some(Place {
+        node_id: node.id.0,
+        node_display_name,
+        api_address,
+        is_stopped,
+        is_moving,
+        repeats_chats: state.fleets().get(&id.fleet).and_then(|it| it.models.repeats_chats),
+        chats_run_once: state.compatibility().chats_run_once,
+    })
 }
 
 /// Returns why an agent has no node.
@@ -113,6 +121,11 @@ impl Routes {
     ) -> Self {
         let (links, turn) = (Mutex::default(), AtomicUsize::default());
         Self { own, raft, members, identity, links, turn, voter: AtomicUsize::default() }
+    }
+
+    /// Returns the cluster's setting of that name; none on a worker.
+    pub(super) fn chats_run_once(&self) -> Option<bool> {
+        Some(self.raft.as_ref()?.read(|state| state.compatibility().chats_run_once))
     }
 
     /// Returns one of the connections to a node.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::http_api::assert_has;
 
 /// Calls a tool, and returns its text.
-async fn tool(http: &Client, name: &str, arguments: Value) -> String {
+pub async fn tool(http: &Client, name: &str, arguments: Value) -> String {
     let params = json!({"name": name, "arguments": arguments});
     let call = json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params});
     http.post("/mcp", &call).await.json(200)["result"]["content"][0]["text"]

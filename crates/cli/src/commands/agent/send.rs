@@ -4,23 +4,28 @@ use std::{
     fs::File,
     io::{self, IsTerminal, Read, Write},
     path::{Path, PathBuf},
-    sync::Mutex,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use fleet_client::Client;
+use fleet_client::{
+    Client,
+    chat::{Chat, Ending, Options, SendError},
+    with_unknown_outcome,
+};
 use fleet_proto::{
     error::reason,
     v1::{
-        Attachment, InvokeToolRequest, ListToolsRequest, SendMessageRequest, SendMessageResponse,
-        access_service_client::AccessServiceClient, send_message_response::Part,
+        Attachment, ChatRepeats, InvokeToolRequest, ListToolsRequest, SendMessageRequest,
+        SendMessageResponse, access_service_client::AccessServiceClient,
+        send_message_response::Part,
     },
 };
 use fleet_text::Text;
 use fleet_types::limits::{self, ATTACHMENTS_BYTES_MAX, ATTACHMENTS_MAX};
-use tonic::{Code, Status, Streaming};
+use tokio::sync::Mutex;
+use tonic::Status;
 
 use crate::{
     args::{Format, Global, seconds},
@@ -32,8 +37,10 @@ use crate::{
 
 /// Pause before a message is sent again to an agent that has refused the message for now.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
-/// Longest time in which one node must have taken a message with files.
-const UPLOAD_MAX: Duration = Duration::from_secs(120);
+/// Time that a delivery may take in spite of a shorter `--timeout`.
+const DELIVERY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
+/// The same time for a message with files.
+const UPLOAD_TIMEOUT_MIN: Duration = Duration::from_secs(120);
 
 /// Arguments of `agent send`.
 #[derive(Args)]
@@ -55,6 +62,9 @@ pub struct Send {
     /// Longest time to wait until the agent can be reached, such as 30s or 5m
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = seconds)]
     timeout: u64,
+    /// When the agent gets the message again: never or after-loss [default: the fleet's choice]
+    #[arg(long, value_name = "WHEN", value_parser = ChatRepeats::from_word)]
+    repeats: Option<ChatRepeats>,
 }
 
 /// Arguments of `agent tools`.
@@ -107,39 +117,21 @@ fn read_files(paths: &[PathBuf]) -> Result<Vec<Attachment>> {
     Ok(files)
 }
 
-/// Sends a message once the agent takes it. Returns the first answer, and the further answers.
-async fn begin(
-    client: &Client,
-    request: &SendMessageRequest,
-    args: &Send,
-) -> Result<(Option<SendMessageResponse>, Streaming<SendMessageResponse>)> {
-    let current = Mutex::new(request.clone());
+/// Sends a message once the agent takes it.
+async fn begin(chat: &mut Chat, args: &Send) -> Result<()> {
+    let chat = Mutex::new(chat);
     let look = || async {
-        let request = current.lock().expect("no holder panics").clone();
-        let sending = client.change(|channel| {
-            let request: SendMessageRequest = request.clone();
-            let mut service = AccessServiceClient::new(channel)
-                .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX);
-            async move { service.send_message(request).await }
-        });
-        let mut answers = match sending.await {
-            Ok(answers) => answers,
-            // The agent may be on its way to another node. The repeat has the same request id.
-            Err(status) if status.code() == Code::Unavailable => {
-                return Ok(Err(status.message().into()));
-            }
-            Err(status) => return Err(request.explain_refusal(status, "the called node").into()),
+        let mut chat = chat.lock().await;
+        let away = match chat.send().await {
+            Ok(()) => return Ok(Ok(())),
+            Err(SendError::Final(error)) => return Err(error.into()),
+            Err(SendError::Away(error)) if chat.may_have_arrived() => with_unknown_outcome(&error),
+            Err(SendError::Away(error)) => error,
         };
-        match answers.message().await {
-            Ok(first) => Ok(Ok((first, answers))),
-            Err(status) if reason(&status).as_deref() == Some("AGENT_NOT_NOW") => {
-                // The agent has not acted, but may answer the same id with the same refusal.
-                current.lock().expect("no holder panics").request_id = request_id();
-                tokio::time::sleep(REFUSAL_PAUSE).await;
-                Ok(Err(status.message().into()))
-            }
-            Err(status) => Err(lost(&args.agent, status)),
+        if Ending::of(&away) == Ending::NotNow {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
         }
+        Ok(Err(away.message().into()))
     };
     let what = format!("agent {} cannot be reached", args.agent);
     wait_for(args.timeout, &what, look).await
@@ -238,18 +230,29 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
     let (session, to, request_id) = (args.session.clone(), args.to.clone(), request_id());
     let mut request: SendMessageRequest =
         SendMessageRequest { name, text, session, to, request_id, ..Default::default() };
-    let client: &Client = if files.is_empty() { client } else { &client.with_attempt(UPLOAD_MAX) };
+    let least = if files.is_empty() { DELIVERY_TIMEOUT_MIN } else { UPLOAD_TIMEOUT_MIN };
     request.accepts_data = is_plain;
+    request.set_repeats(args.repeats.unwrap_or_default());
     request.attach(files);
-    let (mut next, mut answers) = begin(client, &request, &args).await?;
     let mut printer: Printer = Printer::new();
-    while let Some(answer) = next {
+    let options = Options {
+        shows_deltas: is_plain && printer.filter.is_some(),
+        delivery_timeout: Some(least.max(Duration::from_secs(args.timeout))),
+        ..Options::default()
+    };
+    let mut chat = Chat::new(client.clone(), request, options);
+    begin(&mut chat, &args).await?;
+    loop {
+        let answer = chat.next_part().await?;
         let is_last: bool = matches!(answer.part, Some(Part::Reply(_)));
         printer.has_data |= !answer.data.is_empty();
         if is_plain {
             printer.print(&answer)?;
         } else if is_last {
             print(global.output, "SendMessageResponse", &answer, |_| String::new())?;
+        }
+        if answer.is_repeated {
+            eprintln!("the first reply was lost, so agent {} may have acted twice", args.agent);
         }
         if answer.is_inexact && !printer.has_data {
             let advice: &str = if is_plain { "restart the agent" } else { "leave out -o" };
@@ -258,9 +261,7 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
         if is_last {
             return Ok(());
         }
-        next = answers.message().await.map_err(|error| lost(&args.agent, error))?;
     }
-    bail!("agent {} ended the conversation without a reply", args.agent)
 }
 
 /// Lists the tools of an agent, or calls one of them.

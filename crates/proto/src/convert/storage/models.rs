@@ -43,13 +43,22 @@ pub(super) fn put_models(models: &Models) -> Option<wire::Models> {
         bounds: models.bounds.map(super::bounds::put_bounds),
         defaults: super::bounds::put_defaults(models.defaults),
         prices: usage::put_prices(&models.prices),
+        repeats_chats: models.repeats_chats,
         callers: models.callers.iter().map(ToString::to_string).collect(),
     })
 }
 
 pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
-    let wire::Models { routes, tokens_per_day, callers, quota, prices, bounds, defaults } =
-        models.unwrap_or_default();
+    let wire::Models {
+        routes,
+        tokens_per_day,
+        callers,
+        quota,
+        prices,
+        bounds,
+        defaults,
+        repeats_chats,
+    } = models.unwrap_or_default();
     let callers = callers.iter().map(|name| parse("fleet", name)).collect::<Result<_>>()?;
     let routes = routes.into_iter().map(|(name, it)| Ok((parse("route", &name)?, get_route(it)?)));
     Ok(Models {
@@ -60,5 +69,6 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         defaults: super::bounds::get_defaults(defaults)?,
         prices: usage::get_prices(prices),
         callers,
+        repeats_chats,
     })
 }
