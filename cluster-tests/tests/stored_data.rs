@@ -339,6 +339,15 @@ fn assert_homes_and_secret(cluster: &Cluster) {
     assert_eq!(shell(cluster, "kept/follow", "cat once.md").out.trim(), "own");
 }
 
+fn assert_earlier_behaviours(cluster: &Cluster) {
+    // The cluster takes this command only after the last voter's upgrade.
+    let set = ["compatibility", "set", "--cautious-updates", "false"];
+    until(30, "the end of the upgrade", || (cluster.cli(&set).code == 0).then_some(()));
+    let kept = cluster.json(&["compatibility", "show"]);
+    let keys = ["chatsRunOnce", "resultsAsText", "swapBesideLimit", "cautiousUpdates"];
+    assert_eq!(keys.map(|key| kept[key] == true), [true, true, true, false]);
+}
+
 #[test]
 fn data_of_the_third_version_is_opened_whole() {
     let stored = unpacked(THIRD_RELEASE);
@@ -351,6 +360,7 @@ fn data_of_the_third_version_is_opened_whole() {
     assert_tasks(&cluster, &stored);
     assert_route_and_notifier(&cluster, &stored);
     assert_homes_and_secret(&cluster);
+    assert_earlier_behaviours(&cluster);
     let target = cluster.cli(&["backup", "status"]);
     assert!(target.out.contains("/opt/fleet-cluster/backup-a9bab24"), "{target:?}");
 
@@ -395,6 +405,7 @@ fn backups_of_the_third_version_are_opened() {
     cluster.start(1);
     cluster.wait_active(1);
     assert_same_export(&cluster, &stored);
+    assert_earlier_behaviours(&cluster);
     cluster.ok(&["agent", "start", "kept/stopped"]);
     assert_homes_and_secret(&cluster);
     assert_eq!(shell(&cluster, "kept/follow", "cat version").out.trim(), "in the backup");

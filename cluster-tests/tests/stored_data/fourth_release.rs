@@ -137,6 +137,7 @@ fn data_is_opened_whole() {
     configure_listener(&cluster);
     start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
     cluster.wait_active(3);
+    assert!(!cluster.ok(&["compatibility", "show"]).contains("true"));
     assert_eq!(note(&cluster, "kept/shell"), "memory of shell");
     assert_same_export(&cluster, &stored);
     assert_home_of_follow(&cluster, "kept/follow", "after the backups");

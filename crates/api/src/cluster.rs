@@ -9,7 +9,7 @@ use fleet_core::{
     State, commands::SeparateFleets, headroom, is_failover_allowed, scheduler::rebalance,
 };
 use fleet_proto::{
-    convert::{api as convert, placement},
+    convert::{api as convert, compatibility, placement},
     error::{invalid_field, status},
     v1::{
         self, AgentMove, ClusterStatus, GetClusterStatusRequest, GetClusterStatusResponse,
@@ -189,6 +189,7 @@ impl Api {
             task_counts: task::overview::counts(state, caller),
             newest_tasks: task::overview::newest(state, caller),
             next_schedules: task::overview::next_schedules(state, caller),
+            compatibility: Some(compatibility::show(state.compatibility())),
         }
     }
 }
@@ -243,6 +244,17 @@ impl ClusterService for Api {
         let separate: SeparateFleets = SeparateFleets { is_on: !request.off };
         self.change(&request.request_id, &request, Operation::SeparateFleets(separate)).await?;
         Ok(Response::new(SeparateFleetsResponse {}))
+    }
+
+    async fn set_compatibility(
+        &self,
+        request: Request<v1::SetCompatibilityRequest>,
+    ) -> Result<Response<v1::SetCompatibilityResponse>, Status> {
+        let request = request.into_inner();
+        let set = compatibility::parse(request.compatibility.unwrap_or_default());
+        self.change(&request.request_id, &request, Operation::SetCompatibility(set)).await?;
+        let now = compatibility::show(self.raft.read(State::compatibility));
+        Ok(Response::new(v1::SetCompatibilityResponse { compatibility: Some(now) }))
     }
 
     async fn set_move_policy(

@@ -13,7 +13,7 @@ use crate::{
     },
     model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
-    rules::{RULES, RULES_OF_REQUEST_TIMES},
+    rules::{RULES, RULES_OF_REQUEST_TIMES, RULES_OF_REVERSALS},
     state::State,
 };
 
@@ -73,7 +73,11 @@ pub fn apply_by(
     }
     state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };
+    let had_early_voter: bool = rules < RULES_OF_REVERSALS && state.rules() < RULES_OF_REVERSALS;
     let outcome = command.operation.behaviour().apply(state, context)?;
+    if had_early_voter {
+        state.keep_earlier_behaviours(revision);
+    }
     state.forget_events();
     if let Some(note) = &command.audit {
         state.record_audit(command.at, AuditNote::clone(note));

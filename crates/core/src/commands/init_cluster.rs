@@ -59,6 +59,7 @@ impl Apply for InitCluster {
             revision,
             certificates_ended: None,
             separates_fleets: rules >= RULES_OF_SEPARATION,
+            compatibility: crate::model::Compatibility::default(),
         });
         state.put_node(Node {
             id: self.node,

@@ -29,6 +29,32 @@ pub struct Cluster {
     pub certificates_ended: Option<Timestamp>,
     /// True if nodes keep the listeners of each fleet from the agents of other fleets.
     pub separates_fleets: bool,
+    /// The stored settings. Read them with `State::compatibility`.
+    pub compatibility: Compatibility,
+}
+
+/// Behaviours of release 0.3.0 that release 0.4.0 reversed. Programs may rely on either form.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the settings are independent")]
+pub struct Compatibility {
+    /// An interrupted chat fails and does not run again, unless its fleet or request chooses.
+    pub chats_run_once: bool,
+    /// The command line prints results as lines of text, and a replaced byte does not count as cut.
+    pub results_as_text: bool,
+    /// A resting agent may have its memory limit once more in swap, and gets no default limit.
+    pub swap_beside_limit: bool,
+    /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
+    pub cautious_updates: bool,
+}
+
+impl Compatibility {
+    /// The settings of a cluster that comes from release 0.3.0 or earlier.
+    pub const ALL: Self = Self {
+        chats_run_once: true,
+        results_as_text: true,
+        swap_beside_limit: true,
+        cautious_updates: true,
+    };
 }
 
 /// The last recovery after the loss of a majority.

@@ -150,6 +150,8 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
                 let left = left.chain(how.new_voter.is_some().then_some(NodeId(how.revision.0)));
                 let leap = u32::try_from(LEAP).unwrap_or(u32::MAX);
                 cluster.next_uid = cluster.next_uid.saturating_add(leap);
+                // The lost voters may be the only sign of the previous release.
+                cluster.compatibility = before.compatibility();
                 // Two recoveries from the same state have different numbers, so that nodes follow
                 // only the later one.
                 let seconds = u32::try_from(how.at.0 / 1_000).unwrap_or(u32::MAX);

@@ -55,6 +55,7 @@ pub fn assignment(
         model_provider_url: String::new(),
         may_delegate: false,
         is_separated: false,
+        swap_beside_limit: None,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

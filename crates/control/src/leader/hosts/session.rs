@@ -88,6 +88,11 @@ fn host_client(channel: Channel) -> AgentHostServiceClient<Channel> {
         .max_encoding_message_size(limits::ASSIGNMENT_BYTES_MAX)
 }
 
+/// Returns the settings of the cluster that assignments carry.
+fn settings(state: &State) -> [bool; 2] {
+    [state.separates_fleets(), state.compatibility().swap_beside_limit]
+}
+
 impl Session {
     /// Talks to the host for as long as the task runs. Returns only if the node's address is
     /// malformed.
@@ -128,8 +133,8 @@ impl Session {
         // Later changes may be sent twice, which does no harm.
         self.forget_changes();
         let mut files = SentFiles::default();
-        let read = |it: &State| (self.complete_assignment(it, &mut files), it.separates_fleets());
-        let ((mut sent, complete), is_separated) = self.leader.raft.read(read);
+        let read = |it: &State| (self.complete_assignment(it, &mut files), settings(it));
+        let ((mut sent, complete), sent_settings) = self.leader.raft.read(read);
         let mut standing = (complete.role, complete.certificates_ended);
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
@@ -145,8 +150,8 @@ impl Session {
         let (mut unused, mut heard) = (Vec::new(), Some(BTreeSet::new()));
         let mut installed = InstalledRuntimes::new();
         let mut starting = BTreeSet::new();
-        // The separation of fleets is part of every assignment, so a change leads back to step 1.
-        while self.leader.raft.read(State::separates_fleets) == is_separated {
+        // These settings are part of every assignment, so a change leads back to step 1.
+        while self.leader.raft.read(settings) == sent_settings {
             tokio::select! {
                 () = self.changes.changed() => {
                     let keys = self.changes.take();
@@ -333,6 +338,7 @@ impl Session {
             model_provider_url: provider.unwrap_or_default().to_owned(),
             may_delegate,
             is_separated: state.separates_fleets(),
+            swap_beside_limit: Some(state.compatibility().swap_beside_limit),
             ..assignment
         })
     }
