@@ -173,6 +173,9 @@ impl SubmitTasks {
 
 impl Apply for SubmitTasks {
     fn min_rules(&self) -> u32 {
+        if self.terms.states_default_failures {
+            return crate::rules::RULES_OF_COMPATIBILITY;
+        }
         if self.terms.group.is_some() || self.terms.priority != 0 || !self.idle_callers.is_empty() {
             return crate::rules::RULES_OF_QUEUES;
         }

@@ -52,7 +52,14 @@ impl ScheduleTerms {
         // The deadline leaves as much time for waiting as for the attempts.
         let needed_ms: u64 = attempt_ms.saturating_mul(2 * u64::from(failures_max));
         let lifetime_ms: u64 = needed_ms.clamp(usual.lifetime_ms, TASK_SECONDS_MAX * 1_000);
-        TaskTerms { session: self.session.clone(), failures_max, attempt_ms, lifetime_ms, ..usual }
+        TaskTerms {
+            session: self.session.clone(),
+            failures_max,
+            states_default_failures: self.failures_max == Some(TaskTerms::DEFAULT_FAILURES),
+            attempt_ms,
+            lifetime_ms,
+            ..usual
+        }
     }
 }
 

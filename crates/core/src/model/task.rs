@@ -95,6 +95,8 @@ pub struct TaskTerms {
     pub at_once: u32,
     /// Most attempts that may fail. With 1, the task never runs twice.
     pub failures_max: u32,
+    /// True if the submitter has stated `failures_max`, although the number is the default.
+    pub states_default_failures: bool,
     /// Longest time for one attempt, in milliseconds.
     pub attempt_ms: u64,
     /// Time from the submission until the deadline, in milliseconds.
@@ -116,6 +118,14 @@ pub struct TaskTerms {
 }
 
 impl TaskTerms {
+    /// Most attempts that may fail unless the submitter states a number.
+    pub const DEFAULT_FAILURES: u32 = 3;
+
+    /// Returns whether the submitter has stated `failures_max`, which then holds in an outage, too.
+    pub fn are_failures_stated(&self) -> bool {
+        self.states_default_failures || self.failures_max != Self::DEFAULT_FAILURES
+    }
+
     /// Returns the time for which the result stays, in seconds.
     pub fn keep_seconds(&self) -> u64 {
         (if self.keep_ms == 0 { TASKS_REMEMBERED_MS } else { self.keep_ms }) / 1_000
@@ -139,7 +149,8 @@ impl TaskTerms {
             after: Vec::new(),
             even_if_failed: false,
             at_once: 0,
-            failures_max: 3,
+            failures_max: Self::DEFAULT_FAILURES,
+            states_default_failures: false,
             attempt_ms: 3_600 * 1_000,
             lifetime_ms: 24 * 3_600 * 1_000,
             inputs: None,

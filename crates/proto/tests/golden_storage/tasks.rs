@@ -32,6 +32,7 @@ fn terms() -> TaskTerms {
         even_if_failed: true,
         at_once: 2,
         failures_max: 4,
+        states_default_failures: false,
         attempt_ms: 5_000,
         lifetime_ms: 6_000,
         inputs: None,

@@ -113,7 +113,8 @@ fn a_line_keeps_its_times_and_warns_where_crontab_differs() {
         ] {
             assert_has(set(bed, schedule).await.unwrap_err().message(), advice);
         }
-        assert!(!set(bed, Schedule { attempts_max: 3, ..at("@daily") }).await.unwrap().changed);
+        assert!(set(bed, Schedule { attempts_max: 3, ..at("@daily") }).await.unwrap().changed);
+        assert!(stored(bed).await.attempts_stated);
     });
 }
 

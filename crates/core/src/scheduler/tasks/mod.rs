@@ -177,7 +177,7 @@ impl<'a> Round<'a> {
     }
 
     fn is_probe(&mut self, agent: &'a Agent, task: &Task) -> bool {
-        if task.failures == 0 || self.rules < RULES_OF_QUEUES {
+        if task.failures == 0 || task.terms.are_failures_stated() || self.rules < RULES_OF_QUEUES {
             return false;
         }
         let count = || pauses::count_stalled(self.state, &agent.id.fleet, self.now);

@@ -2,6 +2,7 @@
 //!
 //! Both look the same until some task succeeds. So the patience grows with the number of tasks at
 //! stake: a few tasks fail soon, and a long queue outlasts hours without a success.
+//! Only tasks without a stated number of attempts get further attempts.
 
 use fleet_types::{FleetName, Timestamp};
 

@@ -55,6 +55,7 @@ fn put_terms(terms: &TaskTerms) -> wire::TaskTerms {
         even_if_failed: terms.even_if_failed,
         at_once: terms.at_once,
         failures_max: terms.failures_max,
+        states_default_failures: terms.states_default_failures,
         attempt_ms: terms.attempt_ms,
         lifetime_ms: terms.lifetime_ms,
     }
@@ -80,6 +81,7 @@ fn get_terms(terms: Option<wire::TaskTerms>) -> Result<TaskTerms> {
         even_if_failed: terms.even_if_failed,
         at_once: terms.at_once,
         failures_max: terms.failures_max,
+        states_default_failures: terms.states_default_failures,
         attempt_ms: terms.attempt_ms,
         lifetime_ms: terms.lifetime_ms,
     })
