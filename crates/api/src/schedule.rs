@@ -64,7 +64,6 @@ impl Api {
         check_text("schedule.text", &stated.text, SCHEDULE_TEXT_BYTES_MAX)?;
         check_session("schedule.session", &stated.session)?;
         check_attempts("schedule.attempts_max", stated.attempts_max)?;
-        // A stated default is stored as absent, so that stating a default is no change.
         let usual: TaskTerms = TaskTerms::new(String::new());
         let terms = ScheduleTerms {
             recipient: parse_group("schedule.recipient", &key.0, &stated.recipient)?,
@@ -76,11 +75,31 @@ impl Api {
             catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
                 .unwrap_or(CATCH_UP_MS),
             failures_max: Some(stated.attempts_max)
-                .filter(|it| ![0, usual.failures_max].contains(it)),
+                .filter(|it| *it != 0)
+                .filter(|it| *it != usual.failures_max || self.stores_stated_defaults()),
+            // A stated default is stored as absent, so that stating the default is no change.
             attempt_ms: parse_time("schedule.attempt_timeout", stated.attempt_timeout, 1)?
                 .filter(|ms| *ms != usual.attempt_ms),
         };
         Ok((key, terms))
+    }
+
+    /// Gives a schedule the present values of the fields that are later than `version`.
+    async fn completed_schedule(
+        &self,
+        mut new: v1::Schedule,
+        version: u32,
+    ) -> Result<v1::Schedule, Status> {
+        let key = parse_name("schedule.name", &new.name)?;
+        let old =
+            self.read(|state| state.schedules().get(&key).map(|it| convert::schedule(it))).await?;
+        if let Some(mut old) = old {
+            if !old.attempts_stated {
+                old.attempts_max = 0;
+            }
+            fleet_proto::later_fields::keep(&old, &mut new, version);
+        }
+        Ok(new)
     }
 
     fn text_of(&self, terms: &ScheduleTerms) -> Option<String> {
@@ -99,9 +118,12 @@ impl ScheduleService for Api {
         &self,
         request: Request<v1::SetScheduleRequest>,
     ) -> Result<Response<v1::SetScheduleResponse>, Status> {
+        let message = request.get_ref();
+        let client = self.client_version(&request, message.api_version, &message.request_id);
         let mut request = request.into_inner();
         let stated = request.schedule.get_or_insert_default();
-        let (key, terms) = self.parse_schedule(stated)?;
+        let completed = self.completed_schedule(stated.clone(), client.assumed()).await?;
+        let (key, terms) = self.parse_schedule(&completed)?;
         // The log holds a hash of the request, from which a reader could guess a short prompt.
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();

@@ -3,6 +3,9 @@
 //! `cluster-tests/fixtures` holds the protobuf descriptors of each released version. Everything in
 //! them must still exist, with the same numbers and types. Additions are allowed.
 
+#[path = "compatibility/later_fields.rs"]
+mod later_fields;
+
 use std::collections::BTreeSet;
 
 use fleet_proto::DESCRIPTORS;

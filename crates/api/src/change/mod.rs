@@ -8,10 +8,11 @@ mod steer;
 mod update;
 mod view;
 
-use fleet_core::{Operation, Outcome, Rejection, State};
+use fleet_core::{Operation, Outcome, Rejection};
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
+    later_fields::{API_VERSION, version_of_mask, version_of_request},
     mask, resource,
     v1::{
         self, Agent, GetChangeRequest, GetChangeResponse, ListChangesRequest, ListChangesResponse,
@@ -31,6 +32,7 @@ pub(super) use self::update::{parse_at_once, parse_trial};
 
 use self::update::{Options, Updated};
 use super::Api;
+use crate::client_version::{ClientVersion, keep_in_fleet, keep_in_spec};
 
 /// Fields of a fleet that only the server sets.
 const FLEET_OUTPUT: [&str; 5] = ["agents", "create_time", "revision", "in_force", "values_hidden"];
@@ -84,30 +86,44 @@ impl Api {
         })
     }
 
-    /// Returns the fleet of a request, with the present values of the fields outside of the mask.
+    /// Returns the fleet of a request, with the present values of the fields that are outside of
+    /// the mask or unknown to the client. Adds the evidence of fleet and mask to `client`.
     async fn masked_fleet(
         &self,
         new: Option<v1::Fleet>,
         mask: Option<&FieldMask>,
+        client: &mut ClientVersion,
     ) -> Result<v1::Fleet, Status> {
-        let (mut new, paths) = (new.unwrap_or_default(), parse_mask(mask));
-        // A client of an earlier release does not know bounds, and must not remove them.
-        if new.bounds.is_none() && (paths.is_empty() || paths == ["*"]) {
-            let name: FleetName = fleet_name(Some(&new))?;
-            let present = |state: &State| convert::fleet(state, state.fleets().get(&name)?).bounds;
-            new.bounds = self.read(present).await?;
-        }
-        if paths.is_empty() {
-            return Ok(new);
-        }
+        let new: v1::Fleet = new.unwrap_or_default();
+        let paths: Vec<String> = parse_mask(mask);
         let is_output =
             |path: &&String| FLEET_OUTPUT.contains(&path.split('.').next().unwrap_or(""));
         if let Some(path) = paths.iter().find(is_output) {
             return Err(bad_mask((path.clone(), "only the server sets this field".into())));
         }
         let old = self.fleet(resource::parse_fleet("fleet.name", &new.name)?).await?;
-        let merged = mask::merge("fleet.v1.Fleet", &old, &new, &paths).map_err(bad_mask)?;
+        let mut merged = mask::merge("fleet.v1.Fleet", &old, &new, &paths).map_err(bad_mask)?;
+        if paths.is_empty() || paths == ["*"] {
+            // Only a mask removes bounds, so that an owner who may not set them need not send them.
+            merged.bounds = merged.bounds.or(old.bounds);
+        }
+        client.shown = client.shown.max(version_of_mask::<v1::Fleet>(&paths));
+        client.check_echo(&merged, &new);
+        keep_in_fleet(&old, &mut merged, client.assumed());
         Ok(v1::Fleet { name: new.name, etag: new.etag, ..merged })
+    }
+
+    /// Gives agents the present values of the fields that are later than `version`.
+    fn completed_agents(&self, mut agents: Vec<Agent>, version: u32) -> Vec<Agent> {
+        for agent in agents.iter_mut().filter(|_| version < API_VERSION) {
+            // The update refuses invalid and unknown names.
+            let Ok(id) = resource::parse_agent("agents.name", &agent.name) else { continue };
+            let old = self.raft.read(|state| convert::agent(state, state.agent(&id)?).spec);
+            if let Some((old, new)) = old.zip(agent.spec.as_mut()) {
+                keep_in_spec(&old, new, version);
+            }
+        }
+        agents
     }
 }
 
@@ -157,6 +173,10 @@ impl ChangeService for Api {
             fleet.limits = None;
         }
         let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
+        if let Some((old, new)) = old.spec.as_ref().zip(merged.spec.as_mut()) {
+            let shown: u32 = version_of_request(&request, request.api_version);
+            keep_in_spec(old, new, shown.max(version_of_mask::<Agent>(&paths)));
+        }
         if let Some(spec) = &mut merged.spec
             && !paths.iter().any(|path| path == "spec" || path == "spec.version")
         {
@@ -191,10 +211,16 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateFleetRequest>,
     ) -> Result<Response<UpdateFleetResponse>, Status> {
+        let message = request.get_ref();
+        let mut client = self.client_version(&request, message.api_version, &message.request_id);
+        // The command line always sends a mask in this call.
+        client.may_be_command_line &= message.update_mask.is_some();
         let request = request.into_inner();
         let name = fleet_name(request.fleet.as_ref())?;
         let _turn = self.change_turns.of(&name).lock().await;
-        let fleet = self.masked_fleet(request.fleet.clone(), request.update_mask.as_ref()).await?;
+        let fleet = self
+            .masked_fleet(request.fleet.clone(), request.update_mask.as_ref(), &mut client)
+            .await?;
         let options = Options {
             request_id: &request.request_id,
             validate_only: request.validate_only,
@@ -212,9 +238,14 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateFleetAndAgentsRequest>,
     ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
+        let message = request.get_ref();
+        let mut client = self.client_version(&request, message.api_version, &message.request_id);
         let request = request.into_inner();
         let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
-        let fleet = self.masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref()).await?;
+        let fleet = self
+            .masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref(), &mut client)
+            .await?;
+        let agents = self.completed_agents(request.agents.clone(), client.assumed());
         let options = Options {
             request_id: &request.request_id,
             validate_only: request.validate_only,
@@ -223,7 +254,7 @@ impl ChangeService for Api {
             ..Options::default()
         };
         let Updated { effects, fleet_fields, number: change_number, unfinished, warnings } =
-            self.update(fleet, request.agents.clone(), &request, options).await?;
+            self.update(fleet, agents, &request, options).await?;
         let response = UpdateFleetAndAgentsResponse {
             effects,
             fleet_fields,

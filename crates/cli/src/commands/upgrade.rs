@@ -73,6 +73,7 @@ pub async fn upgrade(
     let name = last(&fleet.name).to_owned();
     let agents = list_agents(client, Some(&name)).await?.agents;
     let request = UpdateFleetAndAgentsRequest {
+        api_version: fleet_proto::later_fields::API_VERSION,
         agents: with_version(&name, agents, version)?,
         fleet: Some(fleet),
         request_id: request_id(),

@@ -265,7 +265,8 @@ fn the_next_fleet_inherits_no_route_caller_task_or_session_in_other_fleets() {
         }
         // Only an undo brings back the route and the caller of `h`.
         let mut changes = ChangeServiceClient::new(bed.admin());
-        changes.update_fleet(update(plain("h"))).await.unwrap();
+        let clear = v1::UpdateFleetRequest { api_version: 10, ..update(plain("h")) };
+        changes.update_fleet(clear).await.unwrap();
         bed.script("g/b", |message| async move { fleet_testbed::Outcome::Reply(message.session) });
         bed.create_agent("g/b").await;
         let agent = || bed.node(1).for_agents().with_bearer(&bed.node(1).key_of("f/a"));
