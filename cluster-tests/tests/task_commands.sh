@@ -29,7 +29,12 @@ exits 0 '\n30000\n"' task wait "$long" -o json
 exits 0 'not whole here' task get "$long"
 binary=$(task submit f/sh-1 --title 'Odd bytes' --priority -3 'printf "\351\0\033[2J"')
 task wait "$binary" | cmp - <(printf '\351\0\033[2J')
-exits 1 'not UTF-8' task wait "$binary" -o json
+exits 0 '"resultInexact": true' task wait "$binary" -o json
+fleet-cluster compatibility set --results-as-text true
+task wait "$binary" | cmp - <(printf '\357\277\275%s\n' '\u0000\u001b[2J')
+task wait "$binary" --print bytes | cmp - <(printf '\351\0\033[2J')
+exits 0 '"resultCut": false' task get "$binary" -o json
+fleet-cluster compatibility set --results-as-text false
 exits 0 '\u001b[2J' script -qec "fleet-cluster task wait $binary" /dev/null
 exits 1 'No space' sh -c "fleet-cluster task wait $binary >/dev/full"
 exits 0 'priority     -3' task get "$binary"
@@ -38,7 +43,7 @@ exits 0 'priority     -3' task get "$binary"
 exits 0 'seq 30000' task list
 exits 0 'Odd bytes' viewer list
 [[ $(viewer list -o json && viewer get "$long" -o json) != *'seq 3'* ]]
-exits 5 --no-result viewer wait "$long"
+exits 0 hidden viewer wait "$long"
 viewer wait "$long" --no-result
 exits 1 'at most 200' task submit f/sh-1 --title "$(seq 99)" true
 

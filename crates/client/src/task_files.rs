@@ -173,8 +173,10 @@ impl Download {
         let mut download: Self = Self::file(client, &task.name, "");
         let size: u64 = task.result.len() as u64;
         // A task from a list has the size without the text.
-        let is_whole: bool =
-            !task.result_cut && !task.result_gone && task.result_size_bytes <= size;
+        let is_whole: bool = !task.result_cut
+            && !task.result_inexact
+            && !task.result_gone
+            && task.result_size_bytes <= size;
         if !task.texts_hidden && (is_whole || task.state() != State::Succeeded) {
             download.ready = task.result.clone().into_bytes();
             download.next.offset = size;

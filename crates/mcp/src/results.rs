@@ -86,6 +86,11 @@ pub(crate) async fn show(client: &Client, task: &Task, place: Place<'_>) -> Resu
     }
     let is_last: bool = (offset + part.len()) as u64 == size;
     Ok(match as_text(&part, is_last) {
+        // A reply with a few wrong bytes is still text. A zero byte shows a binary format.
+        None if file.is_empty() && is_last && offset == 0 && !part.contains(&0) => format!(
+            "{subject}, with U+FFFD for bytes that are no UTF-8 text:\n\n{}",
+            String::from_utf8_lossy(&part)
+        ),
         None => format!(
             "{subject} has {size} bytes, and is NOT shown, because the part from byte {offset} on \
              is no UTF-8 text. An agent gets the exact bytes if you ask with \"after\": {name:?}. \

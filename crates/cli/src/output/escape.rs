@@ -50,6 +50,23 @@ impl LogFilter {
     }
 }
 
+/// The filter for a text that arrives in parts and ends with a line break.
+#[derive(Default)]
+pub struct TextFilter {
+    /// Last bytes of the previous part, if their meaning depends on the next bytes.
+    held: Vec<u8>,
+}
+
+impl TextFilter {
+    /// Returns the next part with visible control characters, and U+FFFD for invalid bytes.
+    pub fn pass(&mut self, part: &[u8]) -> String {
+        let mut bytes: Vec<u8> = [&self.held, part].concat();
+        let invalid: usize = bytes.utf8_chunks().last().map_or(0, |it| it.invalid().len());
+        self.held = bytes.split_off(bytes.len() - invalid - usize::from(bytes.ends_with(b"\r")));
+        visible(&String::from_utf8_lossy(&bytes))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -63,6 +80,8 @@ mod tests {
             let (first, second) = text.as_bytes().split_at(cut);
             let mut filter = LogFilter::default();
             assert_eq!([filter.pass(first), filter.pass(second)].concat(), expected.as_bytes());
+            let mut filter = TextFilter::default();
+            assert_eq!(filter.pass(first) + &filter.pass(second), expected);
         }
     }
 

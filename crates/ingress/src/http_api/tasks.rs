@@ -101,8 +101,8 @@ fn summary(task: &Task) -> Value {
     })
 }
 
-/// Fetches a result that the task's record lacks; none if the result is long, binary or away.
-async fn fetch_text(client: &Client, task: &Task) -> Option<String> {
+/// Fetches a result that the task's record lacks; none if the result is long or away.
+async fn fetch_text(client: &Client, task: &Task) -> Option<Vec<u8>> {
     if task.result_size_bytes > INLINE_BYTES_MAX {
         return None;
     }
@@ -114,7 +114,7 @@ async fn fetch_text(client: &Client, task: &Task) -> Option<String> {
             return None;
         }
     }
-    String::from_utf8(whole).ok()
+    Some(whole)
 }
 
 async fn to_json(client: &Client, mut task: Task) -> Value {
@@ -124,13 +124,15 @@ async fn to_json(client: &Client, mut task: Task) -> Value {
         && task.result_cut
         && let Ok(Some(whole)) = timeout(INLINE_TIME_MAX, Box::pin(fetch_text(client, &task))).await
     {
-        task.result = whole;
-        task.result_cut = false;
+        task.result = String::from_utf8_lossy(&whole).into_owned();
+        task.result_inexact = task.result.as_bytes() != whole;
+        task.result_cut = task.result_inexact && !task.result_as_text;
     }
     let is_shown: bool = (has_result && !task.result_cut) || !task.result.is_empty();
     let mut object: Value = summary(&task);
     object["result"] = is_shown.then_some(task.result).into();
     object["result_cut"] = task.result_cut.into();
+    object["result_inexact"] = task.result_inexact.into();
     object["result_gone"] = task.result_gone.into();
     object["result_size_bytes"] = task.result_size_bytes.into();
     object["result_file_count"] = task.result_file_count.into();

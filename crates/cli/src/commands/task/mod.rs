@@ -71,7 +71,8 @@ pub enum Task {
     /// Wait until a task or a batch has ended, and print the results
     ///
     /// A file or a pipe gets the exact bytes of a result. Exits with 0 only if every task has
-    /// succeeded and its result is whole. The tasks go on when you end the command.
+    /// succeeded and its result is whole, or hidden from your role. The tasks go on when you end
+    /// the command.
     Wait {
         /// Name of the task or the batch
         #[arg(value_name = "FLEET/ID")]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use fleet_client::{
     Client,
     task_files::{Download, list_files},
@@ -21,12 +21,21 @@ use sha2::{Digest, Sha256};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
 use super::wait::Silence;
-use crate::output::{escape::LogFilter, file::directory_of, number_of};
+use crate::output::{escape::TextFilter, file::directory_of, number_of};
 
 /// Most bytes of large results in one output as JSON or YAML, which is built in memory.
 pub(super) const EMBEDDED_BYTES_MAX: usize = 16 << 20;
 
-/// Options for the files of a result.
+/// Forms of a result in a file or a pipe.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Form {
+    /// The exact bytes
+    Bytes,
+    /// Whole lines of UTF-8, with visible control characters
+    Text,
+}
+
+/// Options for a result and its files.
 #[derive(Parser, Default)]
 pub struct Saving {
     /// Save the files of the result in this folder; each task of a batch gets a subfolder
@@ -35,6 +44,9 @@ pub struct Saving {
     /// Replace files that exist in the folder of --save
     #[arg(long, requires = "save")]
     pub(super) overwrite: bool,
+    /// Form of the result in a file or a pipe [default: bytes, unless `compatibility` says text]
+    #[arg(long, value_name = "FORM")]
+    pub(super) print: Option<Form>,
 }
 
 /// Refuses a file as the folder, so that no task runs before the mistake shows.
@@ -61,15 +73,21 @@ async fn next_block(download: &mut Download) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// Prints a result: its exact bytes into a file or a pipe, and harmless lines to a terminal.
+/// Prints a result: in `form` into a file or a pipe, and as harmless lines to a terminal.
 ///
 /// With `ends_line`, the output always ends with a line break.
-pub(super) async fn print(client: &Client, task: &Task, ends_line: bool) -> Result<()> {
+pub(super) async fn print(
+    client: &Client,
+    task: &Task,
+    form: Option<Form>,
+    ends_line: bool,
+) -> Result<()> {
     let mut out: Stdout = io::stdout();
-    let mut filter: Option<LogFilter> = out.is_terminal().then(LogFilter::default);
+    let is_text: bool = form.map_or(task.result_as_text, |form| form == Form::Text);
+    let mut filter: Option<TextFilter> = (is_text || out.is_terminal()).then(TextFilter::default);
     let ends_line: bool = ends_line || filter.is_some();
     let mut write = |block: &[u8]| match &mut filter {
-        Some(filter) => out.write_all(&filter.pass(block)),
+        Some(filter) => out.write_all(filter.pass(block).as_bytes()),
         None => out.write_all(block),
     };
     let mut download: Download = Download::result(client, task);
@@ -86,18 +104,23 @@ pub(super) async fn print(client: &Client, task: &Task, ends_line: bool) -> Resu
 
 /// Puts the whole result into `task.result`, and takes the added bytes from `room`.
 pub(super) async fn embed(client: &Client, task: &mut Task, room: &mut usize) -> Result<()> {
-    let advice: String =
-        format!("`fleet-cluster task wait {} >FILE` saves the result", shortened(&task.name));
+    let advice: String = format!(
+        "`fleet-cluster task wait {} --print bytes >FILE` saves the result",
+        shortened(&task.name)
+    );
     let mut download: Download = Download::result(client, task);
     let mut whole: Vec<u8> = Vec::new();
     while let Some(block) = next_block(&mut download).await? {
         whole.extend(block);
         ensure!(whole.len() <= task.result.len() + *room, "it is too large for -o; {advice}");
     }
-    let Ok(whole) = String::from_utf8(whole) else { bail!("it is not UTF-8; {advice}") };
     *room -= whole.len().saturating_sub(task.result.len());
-    task.result = whole;
+    task.result = String::from_utf8_lossy(&whole).into_owned();
+    task.result_inexact = task.result.as_bytes() != whole;
     task.result_cut = false;
+    if task.result_inexact {
+        eprintln!("note: U+FFFD stands for bytes that are not UTF-8; {advice}");
+    }
     Ok(())
 }
 

@@ -102,6 +102,10 @@ pub(super) fn notes(task: &Task) -> Vec<String> {
 fn lack(task: &Task) -> String {
     match task.state() {
         _ if task.result_gone => "the cluster no longer has the result".into(),
+        State::Succeeded if task.result_inexact => format!(
+            "the result is not exact here; `fleet-cluster task wait {} --print bytes` prints it",
+            shortened(&task.name)
+        ),
         State::Succeeded if task.result_cut => format!(
             "the result is not whole here; `fleet-cluster task wait {}` prints all of it",
             shortened(&task.name)

@@ -192,10 +192,8 @@ fn refusal(task: &Task) -> Refused {
 /// The output that a command owes its caller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// The whole result.
-    Result,
     /// The whole result, unless the caller's role may read no results.
-    ResultIfAllowed,
+    Result,
     /// Only the end of the task.
     End,
 }
@@ -214,9 +212,9 @@ impl Courier<'_> {
     /// Prints the result of a successful task or puts the result into `task`, and saves its files.
     async fn hand_over(&mut self, task: &mut Task) -> Result<()> {
         let name: String = shortened(&task.name);
-        if task.texts_hidden && self.wanted == Wanted::Result {
+        if task.texts_hidden && self.saving.save.is_some() {
             let text: String = format!(
-                "your role may not read it; `fleet-cluster task wait {name} --no-result` waits \
+                "your role may not read it; without --save, `fleet-cluster task wait {name}` waits \
                  only for the end [NOT_ALLOWED]"
             );
             return Err(Refused { text, exit: REFUSED }.into());
@@ -237,7 +235,7 @@ impl Courier<'_> {
                 if self.is_batch {
                     println!("{}", show::heading(task));
                 }
-                result::print(self.client, task, self.is_batch).await
+                result::print(self.client, task, self.saving.print, self.is_batch).await
             }
         }
     }
@@ -350,7 +348,7 @@ pub async fn report(
     name: &str,
     timeout: Option<u64>,
 ) -> Result<()> {
-    deliver(global, client, name, timeout, Wanted::ResultIfAllowed, &Saving::default()).await
+    deliver(global, client, name, timeout, Wanted::Result, &Saving::default()).await
 }
 
 #[cfg(test)]
