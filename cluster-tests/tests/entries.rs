@@ -102,6 +102,12 @@ fn an_agent_delegates_to_another_node_where_the_called_fleet_allows_it() {
 /// Creates a cluster whose first node has a public listener with the setting `api`.
 fn with_entry(nodes: u32) -> Cluster {
     let cluster = Cluster::hosts(nodes);
+    open_entry(&cluster);
+    cluster.form(nodes, CALM)
+}
+
+/// Gives the first host that listener, whose certificate lies in the shared folder.
+pub fn open_entry(cluster: &Cluster) {
     let made = rcgen::generate_simple_self_signed(["10.87.0.1".into()]).unwrap();
     let certificate = cluster.shared().join("certificate.pem");
     let key = cluster.shared().join("key.pem");
@@ -111,7 +117,6 @@ fn with_entry(nodes: u32) -> Cluster {
         "[webhooks]\naddress = \"0.0.0.0:8443\"\ncertificate = {certificate:?}\nkey = {key:?}\n"
     );
     cluster.configure(1, &format!("{entry}api = true\n"));
-    cluster.form(nodes, CALM)
 }
 
 /// Returns the command that sends a chat to `shop/web`.

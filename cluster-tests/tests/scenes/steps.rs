@@ -1,0 +1,49 @@
+//! Reads a scene. `docs/internals/testing.md` describes the format.
+
+/// The result that this build gives in place of a wrong result of the last release.
+pub struct Correction {
+    /// The first cell of the row in the upgrade guide.
+    pub name: String,
+    pub code: i32,
+    /// The standard output, with a space for each line break.
+    pub out: String,
+}
+
+/// A script whose results are compared.
+pub struct Step {
+    pub line: usize,
+    /// The exit code on the last release, so that no mistyped step passes by failing everywhere.
+    pub code: i32,
+    /// True if the output may gain lines and columns.
+    pub is_for_people: bool,
+    pub script: String,
+    pub correction: Option<Correction>,
+}
+
+pub fn parse(scene: &str) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
+    for (line, text) in (1..).zip(scene.lines()) {
+        if let Some(more) = text.strip_prefix("    ") {
+            steps.last_mut().expect(text).script.extend(["\n", more]);
+        } else if let Some(correction) = text.strip_prefix("  = ") {
+            let (name, result) = correction.split_once(": ").expect(text);
+            let (code, out) = result.split_once(' ').unwrap_or((result, ""));
+            steps.last_mut().expect(text).correction = Some(Correction {
+                name: name.into(),
+                code: code.parse().expect(text),
+                out: out.into(),
+            });
+        } else if !text.is_empty() && !text.starts_with('#') {
+            let words: Vec<&str> = text.splitn(3, ' ').collect();
+            let [code, sign @ ("$" | "~"), script] = words[..] else { panic!("no step: {text}") };
+            steps.push(Step {
+                line,
+                code: code.parse().expect(text),
+                is_for_people: sign == "~",
+                script: script.into(),
+                correction: None,
+            });
+        }
+    }
+    steps
+}
