@@ -132,7 +132,12 @@ fn grants_limit_all_routes() {
 #[test]
 fn a_listener_without_the_setting_serves_no_api() {
     run(async |bed| {
-        bed.join_with(Role::Worker, |config| config.webhooks.as_mut().unwrap().api = false).await;
+        bed.join_with(Role::Worker, |config| {
+            let listener = config.webhooks.as_mut().unwrap();
+            listener.api = false;
+            listener.management = false;
+        })
+        .await;
         let token = bed.grant("app", GrantRole::Caller, &[]).await;
         assert_eq!(bed.node(1).public.with_bearer(&token).get("/v1/models").await.status, 200);
         assert_eq!(bed.node(2).public.with_bearer(&token).get("/v1/models").await.status, 404);

@@ -161,16 +161,14 @@ fn a_wait_outlasts_the_leader() {
         bed.join(Role::Voter).await;
         bed.create_fleet("f").await;
         bed.create_agent("f/a").await;
-        bed.bring("f/a", 2).await;
+        bed.bring("f/a", 3).await;
         let tool = admin_at(bed, 2).await;
-        let wait = json!({"names": ["fleets/f/agents/a"], "goal": "GOAL_DELETED"});
-        let delete_later = async {
+        let wait = json!({"parent": "fleets/f", "trial": "2s"});
+        let stop_later = async {
             tokio::time::sleep(Duration::from_secs(1)).await;
             bed.node(1).stop().await;
-            let agent = json!({"name": "fleets/f/agents/a"});
-            tool.post("/fleet.v1.AgentService/DeleteAgent", &agent).await.json(200);
         };
-        let (waited, ()) = tokio::join!(tool.post(WAIT, &wait), delete_later);
+        let (waited, ()) = tokio::join!(tool.post(WAIT, &wait), stop_later);
         assert_eq!(waited.json(200)["agentCount"], 1);
     });
 }
