@@ -223,7 +223,8 @@ async fn wait_ready(
             names: names.to_vec(),
             earlier_names: names.iter().filter(|name| !new.contains(name)).cloned().collect(),
             trial: trial_seconds.and_then(duration),
-            skip_stopped: true,
+            // Only an earlier agent may be stopped on purpose.
+            skip_stopped: names.iter().any(|name| !new.contains(name)),
             end_when_stalled: true,
             ..Default::default()
         };

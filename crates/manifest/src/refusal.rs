@@ -1,9 +1,12 @@
 //! The errors of this crate, with a code for an exit or for a status.
 
-use fleet_proto::error::reason;
+use fleet_proto::error::{metadata, reason};
 use tonic::{Code, Status};
 
 use crate::keys::message;
+
+/// Keys of the metadata that a refusal takes over from a failed call.
+const KEPT_KEYS: [&str; 6] = ["agent", "bound", "field", "node", "subject", "value"];
 
 /// A failure with a complete explanation, which may be too long for a status.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -15,11 +18,21 @@ pub struct Refusal {
     pub reason: String,
     /// The explanation, in one or more lines.
     pub text: String,
+    /// The metadata for a status.
+    pub metadata: Vec<(&'static str, String)>,
 }
 
 impl Refusal {
     pub(crate) fn new(code: Code, reason: &str, text: String) -> Self {
-        Self { code, reason: reason.into(), text }
+        Self { code, reason: reason.into(), text, metadata: Vec::new() }
+    }
+
+    /// Adds an entry to the metadata, unless its value is empty.
+    pub(crate) fn with(mut self, key: &'static str, value: String) -> Self {
+        if !value.is_empty() {
+            self.metadata.push((key, value));
+        }
+        self
     }
 
     /// Returns the refusal of a mistake in a manifest.
@@ -29,10 +42,9 @@ impl Refusal {
 
     /// Returns a refusal with the code and the reason of a failed call.
     pub(crate) fn after(status: &Status, text: String) -> Self {
-        match reason(status) {
-            Some(reason) => Self { code: status.code(), reason, text },
-            None => Self::new(status.code(), "MANIFEST_STEP_FAILED", text),
-        }
+        let reason = reason(status).unwrap_or_else(|| "MANIFEST_STEP_FAILED".into());
+        let kept = KEPT_KEYS.into_iter().filter_map(|key| Some((key, metadata(status, key)?)));
+        Self { code: status.code(), reason, text, metadata: kept.collect() }
     }
 
     /// Returns the refusal for any error of this crate.

@@ -90,16 +90,24 @@ struct Call {
     notes: Arc<Notes>,
 }
 
+fn as_status(Refusal { code, reason, text, metadata }: Refusal) -> Status {
+    let pairs: Vec<(&str, &str)> =
+        metadata.iter().map(|(key, value)| (*key, value.as_str())).collect();
+    status(code, &reason, text, &pairs)
+}
+
 fn refused(error: anyhow::Error) -> Status {
-    let Refusal { code, reason, text } = Refusal::of(&error);
-    status(code, &reason, text, &[])
+    as_status(Refusal::of(&error))
 }
 
 fn unfinished(Unfinished { cause, left_out }: Unfinished) -> Status {
-    let Refusal { code, reason, text } = Refusal::of(&cause);
+    let mut refusal = Refusal::of(&cause);
+    refusal.text.push_str(&left_out);
     // Reasons like NO_LEADER would otherwise tell a client that the earlier steps had no effect.
-    let outcome = is_unanswered(&Status::new(code, "")).then_some(("outcome", "unknown"));
-    status(code, &reason, text + &left_out, outcome.as_slice())
+    if is_unanswered(&Status::new(refusal.code, "")) {
+        refusal.metadata.push(("outcome", "unknown".into()));
+    }
+    as_status(refusal)
 }
 
 fn check_size(bytes: usize) -> Result<(), Status> {

@@ -53,7 +53,7 @@ pub struct Compared {
     pub unstarted: Vec<String>,
     /// Names of the existing agents that wait for a restart after an exit, or are parked.
     pub down: Vec<String>,
-    /// Names of the other existing agents that no probe has found ready.
+    /// Names of the other existing agents that do not serve, or that no probe has found ready.
     pub doubtful: Vec<String>,
     /// Agents that exist and would have to be created anew.
     pub fixed: Vec<Fixed>,
@@ -141,11 +141,12 @@ impl Compared {
         {
             self.unstarted.push(there.name.clone());
         }
+        let serves = there.condition.as_ref().is_none_or(|condition| condition.serving);
         match there.state() {
             _ if there.desired_state() == DesiredState::Stopped => {}
             State::BackingOff | State::CrashLooping => self.down.push(there.name.clone()),
             // An agent without a probe looks ready between its exits.
-            State::Ready if !there.has_no_probe => {}
+            State::Ready if serves && !there.has_no_probe => {}
             _ => self.doubtful.push(there.name.clone()),
         }
         let (name, etag) = (there.name, there.etag);

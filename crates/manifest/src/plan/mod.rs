@@ -145,7 +145,10 @@ impl Refusal {
         let parts = [file.as_str(), &at, &key, message].into_iter();
         let parts = parts.filter(|part| !part.is_empty());
         let text = format!("{} [{reason}]", parts.collect::<Vec<_>>().join(": "));
+        let subject = if agent_id.is_empty() { fleet_id.clone() } else { at };
         Self::new(Code::from_i32(*code), reason, text)
+            .with("subject", subject)
+            .with("field", field.clone())
     }
 }
 

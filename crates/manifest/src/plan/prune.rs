@@ -56,7 +56,8 @@ pub(crate) fn check(compared: &[Compared], expected: Option<usize>) -> Result<()
         counted(compared),
         shown(compared)
     );
-    Err(Refusal::new(Code::FailedPrecondition, "PRUNE_COUNT_WRONG", text))
+    Err(Refusal::new(Code::FailedPrecondition, "PRUNE_COUNT_WRONG", text)
+        .with("prune", there.to_string()))
 }
 
 /// Asks the cluster to delete the schedules and agents that the manifests do not name. Returns the

@@ -2,7 +2,7 @@
 
 use fleet_client::{Link, wait::duration, with_token};
 use fleet_proto::{
-    error::reason,
+    error::{metadata, reason},
     v1::{
         self, ApplyManifestRequest, ExportManifestRequest, GrantRole, ManifestFile, ManifestStep,
         PlanManifestRequest, Role, agent::State, audit_service_client::AuditServiceClient,
@@ -117,7 +117,8 @@ fn agents_are_pruned_only_with_their_number_and_after_their_successors_work() {
             let request = ApplyManifestRequest { prune: Some(2), no_wait, ..request(&renamed) };
             assert_refused(user.send(request).await, "AGENT_FAILED", "has deleted nothing");
         }
-        assert_refused(user.apply(&renamed).await, "AGENT_FAILED", "f/new-2");
+        let repeated = user.apply(&renamed).await.unwrap_err();
+        assert_eq!(metadata(&repeated, "agent").as_deref(), Some("fleets/f/agents/new-2"));
         let fewer = renamed.replace("count: 2", "count: 1");
         let deleted = "DeleteAgent f/new-2, DeleteAgent f/web-1, DeleteAgent f/web-2";
         bed.amend_reports("f/new-2", |_| {});
@@ -191,6 +192,21 @@ fn a_grant_that_ends_during_the_wait_prunes_nothing() {
         let (answer, ()) = tokio::join!(user.prune(&renamed, 2), revoke);
         assert_eq!(answer.unwrap_err().code(), tonic::Code::Unauthenticated);
         assert!(!bed.get_agent("f/web-1").await.deleting);
+    });
+}
+
+#[test]
+fn a_new_agent_that_is_stopped_during_its_trial_fails_the_call() {
+    run(async |bed| {
+        let user = User::admin(bed);
+        let stop = async {
+            let exists = async || user.export(false).await.contains("web-1").then_some(());
+            within(5, "the new agents", exists).await;
+            bed.stop_agent("f/a").await;
+        };
+        let request = ApplyManifestRequest { trial: duration(30), ..request(MANIFEST) };
+        let (answer, ()) = tokio::join!(user.send(request), stop);
+        assert_refused(answer, "AGENT_FAILED", "f/a");
     });
 }
 
