@@ -22,6 +22,7 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use crate::Api;
@@ -164,11 +165,15 @@ impl Service {
         let waited = request.metadata().get(WAITED_HEADER);
         let waited_ms = waited.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(0);
         let mut wait = request.into_inner();
-        shorten(&mut wait, Duration::from_millis(waited_ms))?;
+        let deadline = Instant::now() + shorten(&mut wait, Duration::from_millis(waited_ms))?;
         let mut open = self.open(&caller, wait).await?;
         loop {
             let response = open.next().await?;
-            if response.verdict() != Verdict::Waiting {
+            // A node that is down may return, and an early answer would make callers spin.
+            let awaits_nodes = response.purge.is_some()
+                && response.verdict() == Verdict::TimedOut
+                && Instant::now() < deadline;
+            if response.verdict() != Verdict::Waiting && !awaits_nodes {
                 return into_result(response);
             }
         }

@@ -128,6 +128,7 @@ fn check(request: &WaitForAgentsRequest) -> Result<Proof, Status> {
     request.names.iter().try_for_each(|name| resource::parse_agent("names", name).map(drop))?;
     let usual = parse_time("trial_without_probe", request.trial_without_probe)?;
     Ok(match parse_time("trial", request.trial)? {
+        None if request.goal() == Goal::Serving => Proof::Wary(usual.unwrap_or(FIRST_TRIAL)),
         None => Proof::Usual(usual.unwrap_or(FIRST_TRIAL)),
         Some(Duration::ZERO) => Proof::Ready,
         Some(time) => Proof::Strict(time),
@@ -187,7 +188,8 @@ impl Agents {
             };
             let is_exempt = member.is_earlier && is_proven(agent, *proof, now_seconds);
             let proof = if is_exempt { Proof::Ready } else { *proof };
-            let trial = || member.trial.judge(agent, proof, began.elapsed());
+            let now = began.elapsed();
+            let trial = || (member.trial.judge(agent, proof, now), member.trial.ready_for(now));
             let standing = standing(agent, request, trial)?;
             look.add(name, agent, member, standing);
             let is_uncopied = counts_copies && stage_of(agent) == Stage::Uncopied;

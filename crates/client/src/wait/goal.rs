@@ -1,5 +1,7 @@
 //! Decides whether one agent has reached the goal of a wait, and describes its state.
 
+use std::time::Duration;
+
 use fleet_proto::{
     error::status,
     v1::{
@@ -14,6 +16,9 @@ use tonic::{Code, Status};
 
 use super::{Goal, Verdict};
 use crate::lookup::display_agent;
+
+/// Longest wait for the first login of a channel. An outage of the service must not fail a wait.
+const FIRST_LOGIN_MAX: Duration = Duration::from_secs(20);
 
 /// The result of one look at an agent.
 pub(super) enum Standing {
@@ -77,6 +82,18 @@ fn home_obstacle(agent: &Agent, goal: Goal) -> Result<Option<String>, Status> {
     })
 }
 
+/// Judges the logins of an agent that has been ready for some time; none if they are no obstacle.
+fn logins(agent: &Agent, ready_for: Duration) -> Option<Standing> {
+    use channel_status::State::{Connecting, Failing};
+    let mut failing = agent.channels.iter().filter(|it| it.state() == Failing);
+    if let Some(it) = failing.find(|it| it.delivery.as_ref().is_some_and(|it| it.login_refused)) {
+        let why = format!("{} rejects its login ({})", it.name, it.message);
+        return Some(Standing::Failed(format!("{why}: correct the token or password")));
+    }
+    let name = &agent.channels.iter().find(|it| it.state() == Connecting)?.name;
+    (ready_for < FIRST_LOGIN_MAX).then(|| Standing::Waits(format!("its channel {name} connects")))
+}
+
 /// Judges an agent that has passed its trial.
 fn serving(agent: &Agent, request: &WaitForAgentsRequest) -> Standing {
     let is_connected = |name: &&String| {
@@ -97,7 +114,7 @@ fn serving(agent: &Agent, request: &WaitForAgentsRequest) -> Standing {
 fn working(
     agent: &Agent,
     request: &WaitForAgentsRequest,
-    trial: impl FnOnce() -> Verdict,
+    trial: impl FnOnce() -> (Verdict, Duration),
 ) -> Standing {
     if stage_of(agent) == Stage::Installing {
         return Standing::Waits(state_in_words(agent));
@@ -109,8 +126,10 @@ fn working(
             false => Standing::Failed("its owner has stopped it".into()),
         };
     }
-    match trial() {
-        Verdict::Done => serving(agent, request),
+    let (verdict, ready_for) = trial();
+    match verdict {
+        Verdict::Done if request.ignore_logins => serving(agent, request),
+        Verdict::Done => logins(agent, ready_for).unwrap_or_else(|| serving(agent, request)),
         Verdict::Failed if agent.state_message.is_empty() => {
             Standing::Failed("ended by itself, and was started again".into())
         }
@@ -120,11 +139,11 @@ fn working(
     }
 }
 
-/// Judges an agent that exists. `trial` says whether its process works.
+/// Judges an agent that exists. `trial` says whether its process works, and for how long.
 pub(super) fn standing(
     agent: &Agent,
     request: &WaitForAgentsRequest,
-    trial: impl FnOnce() -> Verdict,
+    trial: impl FnOnce() -> (Verdict, Duration),
 ) -> Result<Standing, Status> {
     let goal = request.goal();
     let is_reached = match goal {

@@ -20,6 +20,8 @@ const EXITS_MAX: usize = 3;
 /// Time for which a process must be ready even without a trial, so that the report of an immediate
 /// exit can arrive.
 const READY_MIN: Duration = Duration::from_millis(200);
+/// Shortest trial of [`Proof::Wary`] after an exit.
+const AFTER_EXIT: Duration = Duration::from_secs(30);
 
 /// The proof that a caller asks of agents.
 #[derive(Clone, Copy)]
@@ -28,6 +30,8 @@ pub(super) enum Proof {
     Ready,
     /// The agent is ready. Without a probe, the agent must also keep its process for this time.
     Usual(Duration),
+    /// Like [`Proof::Usual`], but an exit makes the trial long, so that a slow crash loop fails.
+    Wary(Duration),
     /// The agent keeps its process for this time, and fails with its first exit.
     Strict(Duration),
 }
@@ -36,9 +40,9 @@ impl Proof {
     /// Returns the time for which an agent must keep its process.
     pub(super) fn time_for(self, agent: &Agent) -> Duration {
         match self {
-            Self::Usual(time) if agent.has_no_probe => time,
+            Self::Usual(time) | Self::Wary(time) if agent.has_no_probe => time,
             Self::Strict(time) => time,
-            Self::Ready | Self::Usual(_) => Duration::ZERO,
+            Self::Ready | Self::Usual(_) | Self::Wary(_) => Duration::ZERO,
         }
     }
 }
@@ -55,6 +59,11 @@ pub(super) struct Trial {
 }
 
 impl Trial {
+    /// Returns for how long the wait has seen the latest process ready.
+    pub(super) fn ready_for(&self, now: Duration) -> Duration {
+        self.ready.map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since))
+    }
+
     /// Notes the state of an agent at the time `now` of the wait, and judges the agent.
     pub(super) fn judge(&mut self, agent: &Agent, proof: Proof, now: Duration) -> Verdict {
         let reason = agent.condition.as_ref().map(|condition| condition.reason());
@@ -70,10 +79,13 @@ impl Trial {
         if is_backing_off && agent.starts > 0 && reason != Some(Reason::StartHindered) {
             self.ended.insert(agent.starts);
         }
-        let time = proof.time_for(agent);
+        let mut time = proof.time_for(agent);
+        if matches!(proof, Proof::Wary(_)) && !self.ended.is_empty() {
+            time = time.max(AFTER_EXIT);
+        }
         let has_failed = match proof {
             Proof::Strict(_) => is_backing_off || !self.ended.is_empty(),
-            Proof::Ready | Proof::Usual(_) => !time.is_zero() && self.ended.len() >= EXITS_MAX,
+            _ => !time.is_zero() && self.ended.len() >= EXITS_MAX,
         };
         if has_failed || agent.state() == State::CrashLooping {
             return Verdict::Failed;
@@ -118,6 +130,13 @@ mod tests {
         assert_eq!(verdicts(true, Proof::Usual(hour), [1, 2, 3, 4])[2..], [Waiting, Failed]);
         assert_eq!(verdicts(true, Proof::Ready, [1, 2, 2, 2]), [Waiting, Waiting, Done, Done]);
         assert_eq!(verdicts(false, Proof::Strict(hour), [1, 1, 2, 2])[1..3], [Waiting, Failed]);
+    }
+
+    #[test]
+    fn an_exit_makes_a_wary_trial_long() {
+        let proof = Proof::Wary(Duration::from_secs(1));
+        assert_eq!(verdicts(true, proof, [1; 4])[1], Done);
+        assert_eq!(verdicts(true, proof, [1, 2, 2, 2]), [Waiting; 4]);
     }
 
     #[test]

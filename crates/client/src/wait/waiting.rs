@@ -155,7 +155,10 @@ impl<S: Source> Waiting<S> {
             if response.verdict() == Verdict::Waiting && Instant::now() >= self.deadline {
                 response.set_verdict(Verdict::TimedOut);
             }
-            if response != self.told || asked.elapsed() >= SILENCE_MAX {
+            if response != self.told
+                || Instant::now() >= self.deadline
+                || asked.elapsed() >= SILENCE_MAX
+            {
                 self.told.clone_from(&response);
                 return Ok(response);
             }

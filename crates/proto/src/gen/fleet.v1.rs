@@ -25416,6 +25416,10 @@ pub struct WaitForAgentsRequest {
     /// seconds if no remaining agent has a node.
     #[prost(bool, tag = "10")]
     pub end_when_stalled: bool,
+    /// If true, the call ignores logins at chat services. Otherwise it waits up to 20 seconds for
+    /// channels that connect, and fails if a service rejects a password or token.
+    #[prost(bool, tag = "11")]
+    pub ignore_logins: bool,
 }
 /// Nested message and enum types in `WaitForAgentsRequest`.
 pub mod wait_for_agents_request {
@@ -25437,7 +25441,8 @@ pub mod wait_for_agents_request {
         Unspecified = 0,
         /// The agent is ready and has passed its trial, as after `fleet-cluster agent create`.
         Ready = 1,
-        /// Like GOAL_READY, and `Agent.condition` says that the agent serves its customers.
+        /// Like GOAL_READY, and `Agent.condition` says that the agent serves its customers. After an exit
+        /// during the call, the trial lasts at least 30 seconds.
         Serving = 2,
         /// None of the agent's processes run.
         Stopped = 3,
@@ -25620,7 +25625,7 @@ pub mod watch_wait_request {
         /// Waits like WaitForChange.
         #[prost(message, tag = "2")]
         Change(super::WaitForChangeRequest),
-        /// Waits like WaitForPurge.
+        /// Waits like WaitForPurge, but times out as soon as only nodes that are down are left.
         #[prost(message, tag = "3")]
         Purge(super::WaitForPurgeRequest),
     }
@@ -25892,8 +25897,9 @@ pub mod wait_service_client {
         }
         /// Waits until the nodes have erased a purged fleet or agent.
         ///
-        /// The call does not wait for nodes that are down. For a fleet, whose name stays locked, it then
-        /// fails with WAIT_TIMED_OUT. For an agent, it succeeds and names these nodes.
+        /// For a fleet, whose name stays locked, the call also waits for nodes that are down. For an agent,
+        /// it succeeds and names these nodes. A purged agent leaves no trace, so the call also succeeds for
+        /// an agent that never existed; PurgeHome reports such a name in `was_unknown`.
         pub async fn wait_for_purge(
             &mut self,
             request: impl tonic::IntoRequest<super::WaitForPurgeRequest>,
@@ -25982,8 +25988,9 @@ pub mod wait_service_server {
         >;
         /// Waits until the nodes have erased a purged fleet or agent.
         ///
-        /// The call does not wait for nodes that are down. For a fleet, whose name stays locked, it then
-        /// fails with WAIT_TIMED_OUT. For an agent, it succeeds and names these nodes.
+        /// For a fleet, whose name stays locked, the call also waits for nodes that are down. For an agent,
+        /// it succeeds and names these nodes. A purged agent leaves no trace, so the call also succeeds for
+        /// an agent that never existed; PurgeHome reports such a name in `was_unknown`.
         async fn wait_for_purge(
             &self,
             request: tonic::Request<super::WaitForPurgeRequest>,

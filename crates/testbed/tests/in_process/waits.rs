@@ -223,3 +223,45 @@ fn a_replacement_ends_with_a_copy_and_with_the_latest_wish_of_the_owner() {
         assert_eq!(bed.get_agent("f/a").await.state(), State::Stopped);
     });
 }
+
+#[test]
+fn a_refused_login_fails_a_wait_and_an_outage_only_delays_it() {
+    fn channel(state: channel_status::State, login_refused: bool) -> Vec<ChannelStatus> {
+        let delivery = Some(ChannelDelivery { login_refused, ..Default::default() });
+        vec![ChannelStatus { state: state.into(), delivery, ..Default::default() }]
+    }
+    run(async |bed| {
+        use channel_status::State::{Connecting, Failing};
+        bed.create_fleet("f").await;
+        bed.amend_reports("f/slow", |it| it.channels = channel(Connecting, false));
+        bed.create_agent("f/slow").await;
+        let began = Instant::now();
+        assert_eq!(wait(bed, whole_fleet()).await, "OK");
+        assert_eq!(began.elapsed().as_secs(), 20);
+        bed.amend_reports("f/wrong", |it| it.channels = channel(Failing, true));
+        bed.create_agent("f/wrong").await;
+        assert_eq!(wait(bed, whole_fleet()).await, "AGENT_FAILED");
+        let lenient = WaitForAgentsRequest { ignore_logins: true, ..whole_fleet() };
+        assert_eq!(wait(bed, lenient).await, "OK");
+    });
+}
+
+#[test]
+fn the_wait_for_a_purge_outlasts_a_node_that_is_down() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.node(2).fall_silent();
+        let name = "fleets/f".to_owned();
+        let begin = PurgeFleetRequest { name: name.clone(), agents: 1, ..Default::default() };
+        FleetServiceClient::new(bed.admin()).purge_fleet(begin).await.unwrap();
+        let mut waits = WaitServiceClient::new(bed.admin());
+        let purged = waits.wait_for_purge(WaitForPurgeRequest { name, timeout: None });
+        let returned = async {
+            sleep(Duration::from_secs(15)).await;
+            bed.node(2).come_back();
+        };
+        assert_eq!(verdict(tokio::join!(purged, returned).0), "OK");
+    });
+}

@@ -42,6 +42,8 @@ pub async fn wait_all(client: &Client, agents: WaitForAgentsRequest, seconds: u6
         trial_without_probe: first_trial()?,
         skip_stopped: true,
         end_when_stalled: true,
+        // A token that was wrong before must not fail a drain or an undo.
+        ignore_logins: true,
         ..agents
     };
     let began = Instant::now();

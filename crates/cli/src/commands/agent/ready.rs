@@ -53,6 +53,8 @@ pub fn request(name: &str, goal: Goal, wait: Wait) -> Result<WaitForAgentsReques
         goal: goal.into(),
         timeout: duration(wait.timeout),
         trial_without_probe: first_trial()?,
+        // A token that was wrong before must not fail a move, a restart or a restore.
+        ignore_logins: true,
         ..WaitForAgentsRequest::default()
     })
 }

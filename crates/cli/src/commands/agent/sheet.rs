@@ -272,6 +272,7 @@ pub fn sheet(agent: &Agent) -> String {
     for it in &agent.missing_tuning {
         lines.push(("lacks tuning", format!("{}: {} ({})", it.part, it.consequence, it.cause)));
     }
+    lines.extend(agent.home_replacement.iter().map(|it| ("HOME failure", it.message.clone())));
     lines.push(("own config", agent.own_config_keys.join(" ")));
     lines.push(("edit undone", agent.config_notice.clone()));
     output::sheet(&lines)

@@ -191,7 +191,11 @@ pub async fn replace(
     act: impl AsyncFnOnce(bool) -> Result<(String, Option<HomeState>)>,
 ) -> Result<()> {
     let agent = display_agent(name);
-    let should_run = read(client, name).await?.desired_state() == DesiredState::Running;
+    let before = read(client, name).await?;
+    let should_run = before.desired_state() == DesiredState::Running;
+    if before.channels.iter().filter_map(|it| it.delivery.as_ref()).any(|it| it.unanswered > 0) {
+        eprintln!("warning: the unanswered messages of agent {agent} stay in the replaced HOME");
+    }
     let is_carried = is_carried(client, name).await?;
     let act = Box::pin(act(is_carried));
     let (new, mut replaced) = match should_run && !is_carried {
