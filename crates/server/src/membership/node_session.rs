@@ -162,7 +162,12 @@ impl Life<'_> {
         }
         tracing::info!(lease.epoch = epoch.0, retained = held.0 > 0, "registered this node");
         // The wait fails only when the sender is gone, and the guard's handle holds the sender.
-        let _ = lease.wait_for(Option::is_some).await;
+        let granted = lease.wait_for(Option::is_some).await.ok().and_then(|it| *it);
+        // A late renewal can give a new guard the previous epoch. That guard refuses every grant of
+        // this epoch, and would end the agents again a few seconds after their start.
+        if granted.is_some_and(|it| it.epoch != epoch) {
+            return;
+        }
         self.ready.send_replace(true);
         tokio::select! {
             _ = lease.wait_for(Option::is_none) => {}
