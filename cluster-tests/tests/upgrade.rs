@@ -195,6 +195,8 @@ impl Upgrade {
         self.upgrade(first);
         self.upgrade(second);
         self.assert_nodes_work_together("f/guest");
+        // A worker of 0.4.0 asks too seldom to keep its lease through several elections in a row.
+        self.upgrade(NODES);
         let_lead(&mut self.cluster, old_leader);
         lose_voter(&self.cluster, old_leader, &self.agents);
 
