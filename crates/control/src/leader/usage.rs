@@ -117,6 +117,22 @@ impl Meters {
         self.failing.lock().expect("no holder panics").clone()
     }
 
+    /// Returns whether an agent's own calls keep failing on its node, or all calls through the
+    /// route of its model, which has no fallback.
+    pub(super) fn are_calls_failing(&self, state: &State, agent: &fleet_core::Agent) -> bool {
+        let all = self.failing.lock().expect("no holder panics");
+        let reports = agent.placement.as_ref().and_then(|it| all.get(&it.node));
+        let Some(reports) = reports.filter(|it| !it.is_empty()) else { return false };
+        let Some(fleet) = state.fleets().get(&agent.id.fleet) else { return false };
+        let own = agent.spec.model.split('/').next();
+        fleet.models.routes.iter().any(|(name, route)| {
+            let key = format!("{}/{name}", fleet.name);
+            let is_needed = own == Some(name.as_str()) && route.options.fallback.is_empty();
+            is_needed && reports.contains_key(&key)
+                || reports.contains_key(&format!("{key}/{}", agent.id.agent))
+        })
+    }
+
     /// Returns why the entries of nodes do not work.
     pub fn problems(&self) -> BTreeMap<NodeId, String> {
         self.problems.lock().expect("no holder panics").clone()

@@ -3,11 +3,12 @@
 use fleet_proto::{
     host::Observation,
     v1::{
-        AgentCondition, ChannelDelivery, ChannelStatus, agent_condition::Reason,
-        channel_delivery::Cause, channel_status::State,
+        AgentCondition, ChannelDelivery, ChannelStatus, Fleet, ModelRoute, agent_condition::Reason,
+        channel_delivery::Cause, channel_status::State, model_route::Api,
     },
 };
-use fleet_testbed::{Outcome, Testbed, run, within};
+use fleet_testbed::{Outcome, Testbed, http::Server, run, within};
+use hyper::Response;
 use serde_json::json;
 
 use crate::{
@@ -98,5 +99,34 @@ fn waiting_customers_are_named_and_an_outage_costs_no_chats() {
         wait_for(bed, "shop/web-1", Reason::Stopped).await;
         let problem = bed.problem("AGENT_MESSAGE_UNANSWERED").await.unwrap();
         assert_has(&problem.message, "shop/web-2: it no longer answers its node");
+    });
+}
+
+#[test]
+fn an_agent_does_not_serve_while_its_own_calls_to_a_model_fail() {
+    run(async |bed| {
+        let provider = Server::start(|request| {
+            let status: u16 = if request.body().contains("bad") { 400 } else { 200 };
+            let body = json!({"usage": {"prompt_tokens": 1, "completion_tokens": 1}}).to_string();
+            Response::builder()
+                .status(status)
+                .header("content-type", "application/json")
+                .body(body)
+                .unwrap()
+        })
+        .await;
+        let url = format!("http://{}/v1", provider.address);
+        let route = ModelRoute { api: Api::Openai.into(), url, ..Default::default() };
+        let models = [("main".into(), route)].into();
+        bed.create_fleet_with("f", Fleet { models, ..Fleet::default() }).await;
+        let node = bed.node(bed.create_agent("f/a").await);
+        let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+        for (text, reason) in [("bad", Reason::ModelFailing), ("good", Reason::Serving)] {
+            let question = json!({"model": "m", "messages": [{"role": "user", "content": text}]});
+            for _ in 0..5 {
+                agent.post("/models/main/chat/completions", &question).await;
+            }
+            wait_for(bed, "f/a", reason).await;
+        }
     });
 }

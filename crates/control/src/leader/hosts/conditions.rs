@@ -71,6 +71,7 @@ impl Observed {
         facts.wake_wait_ms =
             self.loads.of(agent).map_or(0, |it| it.waiting_seconds.saturating_mul(1_000));
         facts.is_budget_spent = self.conditions.is_budget_spent(state, meters, agent);
+        facts.are_model_calls_failing = meters.are_calls_failing(state, agent);
         let mut began = self.conditions.began.lock().expect("no holder panics");
         // No host reports the end of an agent that never had a node.
         if began.len() > 2 * state.agents().len() {

@@ -105,6 +105,8 @@ pub struct Facts<'a> {
     pub wake_wait_ms: u64,
     /// True if a budget of the agent or of its fleet is spent.
     pub is_budget_spent: bool,
+    /// True if the node reports that the agent's calls to its model keep failing.
+    pub are_model_calls_failing: bool,
     /// The reason and the beginning of the condition at the previous look.
     pub previous: Option<(Reason, Timestamp)>,
 }

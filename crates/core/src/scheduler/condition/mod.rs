@@ -120,7 +120,7 @@ pub fn condition(state: &State, agent: &Agent, facts: &Facts<'_>, now: Timestamp
         since: since(findings.first().map_or(Reason::Serving, |it| it.reason), facts, now),
         findings,
         phase: facts.phase,
-        is_retry_due: facts.failing.is_some_and(|it| it.is_retry_due(now)),
+        is_retry_due: facts.failing.is_none_or(|it| it.is_retry_due(now)),
     }
 }
 
@@ -177,8 +177,16 @@ fn of_resources(state: &State, agent: &Agent, facts: &Facts<'_>) -> impl Iterato
         (waits, Reason::WaitsToWake, "it has work, and still waits to be woken"),
         (facts.is_budget_spent, Reason::BudgetSpent, "its budget for models is spent"),
         (lacks_price(state, agent), Reason::PriceMissing, "its budget needs a price for its model"),
+        (lacks_key(state, agent), Reason::ModelFailing, "the route of its model has no key"),
+        (facts.are_model_calls_failing, Reason::ModelFailing, "its calls to a model keep failing"),
     ];
     all.into_iter().filter(|it| it.0).map(|(_, reason, message)| finding(reason, message))
+}
+
+fn lacks_key(state: &State, agent: &Agent) -> bool {
+    let Some(fleet) = state.fleets().get(&agent.id.fleet) else { return false };
+    let Some(route) = fleet.models.route_of(&agent.spec) else { return false };
+    route.options.fallback.is_empty() && route.secrets().any(|it| !state.has_value(fleet, it))
 }
 
 fn lacks_price(state: &State, agent: &Agent) -> bool {

@@ -66,6 +66,7 @@ impl Reason {
                 | Self::WaitsToWake
                 | Self::BudgetSpent
                 | Self::PriceMissing
+                | Self::ModelFailing
                 | Self::TasksFailing
         )
     }
