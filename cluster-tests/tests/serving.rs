@@ -337,6 +337,15 @@ fn an_unanswered_message_is_named_and_only_a_wrong_password_fails_a_change() {
     assert!(code == 1 && said.contains("phone cannot log in"), "{said}");
     let (code, said) = apply(&cluster, "model: small, channels: {chat: good, phone: away}");
     assert_eq!(code, 0, "{said}");
+
+    // A revoked password blocks no other change, but another wrong password is no cure.
+    owe(json!({"login_refused": true}));
+    shows(&cluster, "rejects its password");
+    for (token, code) in [("good", 0), ("wrong", 1)] {
+        let config = json!({"model": "large", "channels": {"chat": token}}).to_string();
+        let said = cluster.cli(&["fleet", "update", "f", "--config", &config]);
+        assert_eq!(said.code, code, "{said:?}");
+    }
     owe(json!({}));
     until(30, "the end of the problem", || (!is_named()).then_some(()));
     assert_eq!(cluster.agent("f/a")["pid"], pid);

@@ -220,6 +220,22 @@ impl Channels {
         names.filter(|name| !self.other_keys.iter().any(|other| other == name)).collect()
     }
 
+    /// Returns a digest of the settings of an account's channel, and of the secrets that they name.
+    pub fn login_digest(&self, account: &str, assignment: &Assignment) -> String {
+        let config = overlay(assignment);
+        let key = self.stated.replace('*', account.split('/').next().unwrap_or_default());
+        let stated = paths_at(&config, &key).pop().map(|it| it.1.to_string()).unwrap_or_default();
+        let is_named = |secret: &str| {
+            let mut variables = assignment.spec.iter().flat_map(|it| &it.secret_environment);
+            stated.contains(&format!("{secret}\""))
+                || variables.any(|(variable, it)| it == secret && stated.contains(variable))
+        };
+        let versions = assignment.secrets.iter().flat_map(|it| &it.versions);
+        let versions: Vec<_> = versions.filter(|(name, _)| is_named(name)).collect();
+        let all = serde_json::json!([stated, versions]).to_string();
+        fleet_proto::convert::files::digest([all.as_bytes()])
+    }
+
     /// Returns whether a configuration says that the agent brings a channel along itself.
     pub fn is_brought_by(&self, config: &Value, channel: &str) -> bool {
         let mut keys = self.brought_by.iter().map(|key| key.replace("{channel}", channel));

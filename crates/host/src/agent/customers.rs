@@ -157,7 +157,10 @@ async fn await_channels(
                 && now < logins_end
                 && down.iter().any(|it| it.state() == ChannelState::Connecting);
             down.retain(|it| {
-                is_wanted(&it.name) || is_login_refused(it) && !served.refused.contains(&it.name)
+                let is_new = || {
+                    served.refused.get(&it.name) != Some(&table.login_digest(&it.name, assignment))
+                };
+                is_wanted(&it.name) || is_login_refused(it) && is_new()
             });
             let failing = down.iter().find(|it| it.state() != ChannelState::Connecting);
             failing_since = failing.map(|_| failing_since.unwrap_or(now));
@@ -315,8 +318,9 @@ impl Customers {
     /// Notes in the record which channels the next change must keep up.
     ///
     /// A channel leaves the record when the channel fails by itself, so that an outage blocks no
-    /// change. After a failed trial, channels get the time `connect` to come back.
-    fn note_connected(&mut self, connect: Duration) {
+    /// change. After a failed trial, channels get the time `connect_s` to come back.
+    fn note_connected(&mut self, table: &Channels, assignment: &Assignment) {
+        let connect = Duration::from_secs(table.connect_s);
         let Some(record) = &mut self.record else { return };
         let is_recovering = record.failed_at.is_some_and(|since| since.elapsed() < connect);
         match self.trial.as_ref() {
@@ -343,11 +347,16 @@ impl Customers {
             record.failed_at = None;
         }
         connected.extend(up);
-        record.served.refused.retain(|name| is_recovering || is_coming(name));
+        record.served.refused.retain(|name, _| is_recovering || is_coming(name));
         // After a failed trial, a refusal may still stem from the settings that were put back.
         if !is_recovering {
             let refused = self.channels.iter().filter(|(it, _)| is_login_refused(it));
-            record.served.refused.extend(refused.map(|(it, _)| it.name.clone()));
+            for (it, _) in refused {
+                record
+                    .served
+                    .refused
+                    .insert(it.name.clone(), table.login_digest(&it.name, assignment));
+            }
         }
     }
 }
@@ -404,7 +413,7 @@ impl Task {
             self.customers.channels.push((channel, since));
         }
         if self.has_latest_settings() {
-            self.customers.note_connected(Duration::from_secs(table.connect_s));
+            self.customers.note_connected(table, &self.assignment);
         }
         Event::ProbeOk
     }

@@ -3,7 +3,10 @@
 //! The record lies in HOME. A host that gets the agent with other settings therefore knows which
 //! channels must come back, also after a move, a failover or a restart of the daemon.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use fleet_definition::launch_plan::overlay;
 use fleet_proto::{convert::files::digest, host::Assignment};
@@ -26,9 +29,9 @@ pub(super) struct Served {
     pub(super) settings: String,
     /// Names of the channels that were connected with these settings.
     pub(super) connected: BTreeSet<String>,
-    /// Names of the channels whose logins were refused with these settings already.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) refused: BTreeSet<String>,
+    /// The channels whose logins were refused already, each with the digest of its own settings.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) refused: BTreeMap<String, String>,
 }
 
 /// Returns a digest of the settings on which the agent's channels and replies may depend.
@@ -46,7 +49,7 @@ impl Served {
     pub(super) fn read(home: &Path, uid: u32, settings: String) -> Self {
         let stored = home_files::read_record(home, uid, RECORD, RECORD_BYTES_MAX);
         let stored = stored.and_then(|bytes| serde_json::from_slice::<Self>(&bytes).ok());
-        let first = Self { uid, settings, connected: BTreeSet::new(), refused: BTreeSet::new() };
+        let first = Self { uid, settings, connected: BTreeSet::new(), refused: BTreeMap::new() };
         stored.filter(|stored| stored.uid == uid).unwrap_or(first)
     }
 
@@ -64,7 +67,7 @@ mod tests {
     fn a_stored_record_keeps_its_format() {
         for stored in [
             r#"{"uid":7,"settings":"0f","connected":["telegram"]}"#,
-            r#"{"uid":7,"settings":"0f","connected":[],"refused":["email"]}"#,
+            r#"{"uid":7,"settings":"0f","connected":[],"refused":{"email":"a1"}}"#,
         ] {
             let read: Served = serde_json::from_str(stored).unwrap();
             assert_eq!(serde_json::to_string(&read).unwrap(), stored);
