@@ -47,7 +47,7 @@ struct Gap {
     channel: String,
     /// Dotted keys, of which one must be `true`.
     keys: Vec<String>,
-    /// What the agent lacks, the effect, and the way out.
+    /// Says what the agent lacks, the effect, and the way out.
     lacks: String,
 }
 
