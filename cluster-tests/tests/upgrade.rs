@@ -215,7 +215,8 @@ impl Upgrade {
                 self.assert_nodes_work_together("f/traveller");
             }
         }
-        assert!(self.have_rules_risen(), "the installer would go back to a release without them");
+        // The entry that raises the rules can reach n1 after the last voter has become active.
+        until(30, "the mark of the new rules on n1", || self.have_rules_risen().then_some(()));
     }
 
     /// Restarts all agents, cuts the power of a node, and checks that no agent has ever run twice.
