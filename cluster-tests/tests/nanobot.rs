@@ -82,3 +82,8 @@ fn the_locked_version_loses_no_channel_and_no_promise() -> Result<()> {
 fn the_inbox_reads_all_formats_and_delivers_each_answer() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_inbox.py").map(drop)
 }
+
+#[test]
+fn a_bot_checks_the_senders_of_each_channel() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_senders.py").map(drop)
+}

@@ -57,6 +57,7 @@ class Gateway:
         self.token: str = uuid.uuid4().hex
         self.process: subprocess.Popen[bytes] | None = None
         self.settings: dict[str, Any] = {"model": "m", "provider": "custom", "maxToolIterations": 3}
+        self.variables: dict[str, str] = {}
         (self.home / ".nanobot").mkdir(parents=True)
 
     def telegram(self, streams: bool = False) -> dict[str, Any]:
@@ -75,7 +76,7 @@ class Gateway:
             "channels": {name: common | it for name, it in channels.items()},
         }
         (self.home / ".nanobot/config.json").write_text(json.dumps(config))
-        environment = {
+        environment = self.variables | {
             "PATH": os.defpath,
             "HOME": str(self.home),
             "TMPDIR": str(self.folder),
@@ -122,11 +123,24 @@ class Gateway:
     def await_texts(self, *texts: str) -> None:
         self.until(f"the answers {texts}", lambda: set(texts) <= set(self.services()["texts"]))
 
-    def chat(self, text: str, *images: str) -> tuple[str, dict[str, Any]]:
-        """Sends a message as the node does, and returns the reply and the event of its end."""
+    @contextmanager
+    def connection(self) -> Iterator[Any]:
         connect = importlib.import_module("websockets.sync.client").connect
         with connect(f"ws://{HOST}:{self.chat_port}/?token={self.token}", proxy=None) as chat:
             expect(json.loads(chat.recv(TIMEOUT_S))["event"] == "ready", "the event `ready`")
+            yield chat
+
+    def request(self, reply: str, **request: str) -> Any:
+        """Returns the first event of the kind `reply`, or an error."""
+        with self.connection() as chat:
+            chat.send(json.dumps(request))
+            while (event := json.loads(chat.recv(TIMEOUT_S)))["event"] not in (reply, "error"):
+                pass
+            return event
+
+    def chat(self, text: str, *images: str) -> tuple[str, dict[str, Any]]:
+        """Sends a message as the node does, and returns the reply and the event of its end."""
+        with self.connection() as chat:
             message = {"type": "message", "chat_id": str(uuid.uuid4()), "content": text}
             chat.send(json.dumps(message | {"media": [{"data_url": it} for it in images]}))
             reply = ""

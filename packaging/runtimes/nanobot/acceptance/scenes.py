@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 from gateway import HOST, Failure, Gateway, expect, new_gateway
+from strangers import guests
 
 INSTALLATION: Path = Path(sys.prefix)
 # The other parts save only time.
@@ -23,7 +24,12 @@ PROMISES: dict[str, str] = {
     "images": "the gateway refuses messages with images",
     "offline": "the gateway downloads libraries while it runs",
     "reload": "the right to delegate takes effect only after a restart",
+    "accounts": "a bot cannot use Matrix, or its own server for Telegram",
+    "persons": "an owner cannot admit waiting persons",
+    "guests": "bots with an audience beyond `me` do not start, or do not protect their guests",
 }
+# This lock is older than bots, so its installation loses nothing. Nodes refuse it for guests.
+WITHOUT_GUESTS: str = "nanobot-0.3.5"
 IMAGE: str = (
     "data:image/png;base64,"
     "iVBORw0KGgoAAAANSUhEUgAAAEAAAABACAIAAAAlC+aJAAAAb0lEQVR4nO3PAQkAAAyEwO9feoshgnABdLep8QUNyP"
@@ -81,13 +87,15 @@ def health(gateway: Gateway) -> None:
     account = {"Host": HOST, "Port": imap.server_address[1], "Username": "bot", "Password": "wrong"}
     mail = {server + key: it for server in ("imap", "smtp") for key, it in account.items()}
     mail |= {"consentGranted": True, "imapUseSsl": False, "verifyDkim": False, "verifySpf": False}
-    matrix = {"homeserver": gateway.url, "userId": "@bot:shop.test", "password": "wrong"}
+    matrix = {"homeserver": gateway.url, "userId": "@bot:shop.test", "accessToken": "wrong"}
     channels = {"telegram": gateway.telegram(), "email": mail, "matrix": dict(matrix)}
     channels = {name: it for name, it in channels.items() if is_installed(name)}
     gateway.services(hold=[], trouble=None, revoke=True)
     gateway.start(**channels)
     for name in channels:
         gateway.await_delivery(name, login_refused=True)
+    if "matrix" in channels:
+        expect(any(gateway.home.glob(".nanobot/matrix-store/*FOUND.db")), "the token's device")
 
 
 def is_installed(channel: str) -> bool:
@@ -130,12 +138,14 @@ def main() -> None:
         gateway.start(telegram=gateway.telegram())
         reply, end = gateway.chat("Q1")
         expect(reply == "A1", f"the model's answer, not {reply!r} and {end}")
-        for scene in (images, outcome, inbox, health):
+        for scene in (images, outcome, inbox, guests, health):
             try:
                 if scene.__name__ not in lost:
                     scene(gateway)
             except Failure as failure:
                 lost[scene.__name__] = str(failure)
+    if (INSTALLATION / WITHOUT_GUESTS).exists():
+        lost.pop("guests", None)
     for part, reason in lost.items():
         print(f"{part}: {PROMISES[part]} ({reason})")
 

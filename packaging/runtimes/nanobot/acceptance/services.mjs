@@ -10,17 +10,22 @@ import { TLSSocket } from "node:tls";
 
 import { readParameters } from "../../../../scripts/lib/bot-parameters.mjs";
 import { sendReply } from "../../../../scripts/lib/model-service.mjs";
+import { callsOfEveryTool } from "../../../../scripts/lib/obedient-model.mjs";
 import { readPath, TelegramBot } from "../../../../scripts/lib/telegram-service.mjs";
 
 /** @typedef {import("node:http").ServerResponse} Response */
 
 const identity = readFileSync(process.argv[2]);
 const bot = new TelegramBot();
-/** @type {{texts: string[], turns: string[]}} */
-const seen = { texts: [], turns: [] };
+/** @type {{texts: string[], turns: string[], chats: Record<string, string[]>, menu?: object[], request?: object}} */
+const seen = { texts: [], turns: [], chats: {} };
 /** @type {("model" | "copy")[]} */
 let held = [];
-bot.on("text", (_customer, text) => seen.texts.push(text));
+bot.on("text", (customer, text) => {
+  seen.texts.push(text);
+  (seen.chats[customer] ??= []).push(text);
+});
+bot.on("menu", (commands) => (seen.menu = commands));
 
 /** @type {(what: "model" | "copy") => Promise<void>} */
 async function released(what) {
@@ -35,7 +40,20 @@ async function think(request, response) {
   const context = asked.includes("recall") ? JSON.stringify(request.messages) : asked;
   const questions = [...new Set(context.match(/Q\d+\b/g))];
   seen.turns.push(...questions);
+  seen.request = request;
   await released("model");
+  const status = /fail with (\d+)/.exec(asked)?.[1];
+  if (status) {
+    response.writeHead(Number(status)).end(JSON.stringify({ error: { message: "refused" } }));
+    return;
+  }
+  const wish = /call (\w+) on ([\w./]+)/.exec(request.messages.at(-1).content);
+  const calls = callsOfEveryTool(request, { sought: "my number", chat: "11" });
+  if (wish) calls.push({ name: wish[1], arguments: { path: wish[2] } });
+  if (calls.length > 0) {
+    sendReply(request, { tool: calls }, response);
+    return;
+  }
   const tool = { name: "list_dir", arguments: { path: "." } };
   const hasLooked = news.some(({ role }) => role === "tool");
   const looks = asked.includes("never finish") || (asked.includes("look first") && !hasLooked);
@@ -71,6 +89,9 @@ async function serve(request, response) {
   } else if (request.url === "/home/sync") {
     await released("copy");
     response.end(JSON.stringify({ copied: true }));
+  } else if (request.url.includes("/whoami")) {
+    response.writeHead(200, { "content-type": "application/json" });
+    response.end(JSON.stringify({ user_id: "@bot:shop.test", device_id: "FOUND" }));
   } else {
     response.writeHead(401, { "content-type": "application/json" });
     response.end(JSON.stringify({ errcode: "M_UNKNOWN_TOKEN", error: "Unknown token" }));

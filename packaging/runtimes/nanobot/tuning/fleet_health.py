@@ -4,10 +4,13 @@ nanobot calls a channel "running" while the channel retries in vain. Only the ou
 the service prove a connection, so the channels that are not watched report only their end.
 """
 
+import os
 import time
+from contextlib import suppress
 from typing import Any
 
 import fleet_inbox
+from fleet_bot import VARIABLE
 from fleet_patch import Function, replaces, with_channel
 from fleet_service import WATCHED, contacts, services
 
@@ -39,6 +42,20 @@ def add_contact(name: str, channel: Any, status: dict[str, Any]) -> None:
         status["delivery"]["login_refused"] = contact.is_login_refused
 
 
+def state_of_library(name: str, channel: Any) -> dict[str, bool]:
+    """Returns what the library of an unwatched channel knows, because a new bot waits for that."""
+    match name:
+        case "whatsapp":
+            return {"connected": channel._connected, "linked": not hasattr(channel, "needs_link")}
+        case "discord":
+            return {"connected": bool(channel._client and channel._client.is_ready())}
+        case "slack":
+            session = getattr(channel._socket_client, "current_session", None)
+            return {"connected": bool(channel._bot_user_id and session and not session.closed)}
+        case _:
+            return {}
+
+
 def apply() -> None:
     for name in WATCHED:
         with_channel(name, "watch")
@@ -52,4 +69,8 @@ def apply() -> None:
             status["delivery"] = delivery_of(name)
             if name in WATCHED:
                 add_contact(name, manager.get_channel(name), status)
+            elif VARIABLE in os.environ:
+                # A channel that failed to load has none of the attributes.
+                with suppress(AttributeError):
+                    status |= state_of_library(name, manager.get_channel(name))
         return readiness[0], readiness[1] | {"channels": channels}

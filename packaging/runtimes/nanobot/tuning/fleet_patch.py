@@ -43,12 +43,17 @@ def require_attributes(owner: str, *names: str) -> None:
         raise AttributeError(f"{owner} lacks {sorted(missing)}")
 
 
-def with_channel(name: str, patch: str) -> None:
-    """Runs a function of `fleet_NAME` when nanobot loads a channel, because libraries are large."""
-    pending: list[str] = [f"fleet_{name}:{patch}"]
+def with_channel(name: str, patch: str | Function) -> None:
+    """Runs a function when nanobot loads a channel, because libraries are large.
+
+    A text names a function of the module `fleet_NAME`.
+    """
+    pending: list[Function] = [
+        patch if callable(patch) else lambda: find(f"fleet_{name}:{patch}")()
+    ]
 
     @replaces("nanobot.channels.plugin:ChannelPlugin", "load_channel_class")
     def load(original: Function, plugin: Any) -> Any:
         if plugin.name == name and pending:
-            find(pending.pop())()
+            pending.pop()()
         return original(plugin)

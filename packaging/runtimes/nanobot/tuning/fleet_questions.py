@@ -91,14 +91,21 @@ class Inbox:
         while len(self.questions) + len(self.outbox.answers) >= STORED_MAX:
             await asyncio.sleep(ROOM_PAUSE_S)
 
+    def accepts(self, _message: Any, _key: str) -> bool:
+        """The part `guests` replaces this method and the next."""
+        return True
+
+    def is_command(self, message: Any) -> bool:
+        return bool(COMMAND.match(message.content))
+
     async def receive(self, message: Any) -> None:
         """Stores a message of a channel and passes it on, unless the message is a repeat."""
         await self.await_room()
         key = key_of(message)
-        if key in self.questions or key in self.store.known:
+        if key in self.questions or key in self.store.known or not self.accepts(message, key):
             return
         # A repeated `/restart` or `/new` would do harm, so a command runs at most once.
-        if COMMAND.match(message.content):
+        if self.is_command(message):
             self.store.remember(key)
             await self.store.written()
             await self.agent.bus.publish_inbound(message)

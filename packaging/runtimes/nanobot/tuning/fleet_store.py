@@ -5,6 +5,7 @@
 | `questions/TIME.json` | a message whose turn has not ended |
 | `answers/TIME.json` | an answer that the service has not accepted |
 | `known.json` | fingerprints of the last messages, because services repeat messages |
+| `guests.json` | the number of each guest's messages on one day |
 | `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
 

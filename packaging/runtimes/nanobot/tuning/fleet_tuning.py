@@ -10,11 +10,14 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from fleet_bot import BOT, VARIABLE
 from fleet_patch import find
 from fleet_service import WATCHED
 
+# Nodes do not list these parts, and every node needs them.
+ALWAYS: list[str] = ["images", "accounts", "persons"]
 # The module `fleet_PART` applies each part. `lean` comes first, because it makes imports cheaper.
-PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome", "images"]
+PARTS: list[str] = ["lean", "offline", "health", "reload", "inbox", "outcome", *ALWAYS, "guests"]
 FITTING: Path = Path(__file__).with_name("fitting")
 
 
@@ -26,10 +29,15 @@ def run_nanobot() -> None:
     """Runs nanobot's command line. Only a gateway gets all parts."""
     is_gateway: bool = sys.argv[1:2] == ["gateway"]
     wanted: list[str] = os.environ.get("GATEWAY_TUNING", " ".join(PARTS)).replace(",", " ").split()
-    # Nodes do not list this part, and every node needs it.
-    wanted.append("images")
+    is_bot: bool = is_gateway and VARIABLE in os.environ
+    wanted = [it for it in wanted if is_bot or it != "guests"] + ALWAYS
     fitting: list[str] = FITTING.read_text().split()
     parts: list[str] = [it for it in fitting if it in wanted and (is_gateway or it == "offline")]
+    if is_bot and BOT.has_guests and not {"inbox", "guests"} <= set(parts):
+        sys.exit(
+            "error: a bot with guests needs the parts inbox and guests of the tuning: "
+            "use nanobot 0.5.0, and remove the variable GATEWAY_TUNING"
+        )
     for part in parts:
         apply(part)
     report: str | None = os.environ.pop("FLEET_TUNING_REPORT", None)
@@ -49,7 +57,7 @@ def describe(installation: Path) -> None:
     for part in PARTS:
         try:
             apply(part)
-            for name in (*WATCHED, "whatsapp"):
+            for name in (*WATCHED, "whatsapp", "slack", "discord"):
                 if (installation / "channels" / name).exists():
                     plugins[name].load_channel_class()
             fitting.append(part)

@@ -1,0 +1,94 @@
+"""Hands messages to nanobot's real channels, for which no stand-in of a server exists.
+
+Runs with the Python of the installation, in an empty HOME.
+"""
+
+import asyncio
+import json
+import os
+import shutil
+from pathlib import Path
+from pkgutil import resolve_name as find
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, MagicMock
+
+FIXTURE: Path = Path(__file__).parents[1] / "fixtures/nanobot-guests-1"
+
+
+def make(name: str, *admitted: str) -> Any:
+    kind = find("nanobot.channels.registry:discover_plugins")()[name].load_channel_class()
+    channel = kind({"allowFrom": list(admitted)}, find("nanobot.bus.queue:MessageBus")())
+    channel.send = AsyncMock()
+    return channel
+
+
+def sessions(channel: Any) -> list[str]:
+    """Returns the conversation of each accepted message."""
+    channel.send.assert_not_called()
+    return [channel.bus.inbound.get_nowait().session_key for _ in range(channel.bus.inbound_size)]
+
+
+async def slack() -> None:
+    channel = make("slack", "U1", "U2")
+    for user, kind in (("U1", "channel"), ("U2", "channel"), ("U3", "channel"), ("U4", "im")):
+        event = {"type": "app_mention", "user": user, "channel": "C", "channel_type": kind}
+        payload = {"event": event | {"text": "Hello"}}
+        request = SimpleNamespace(type="events_api", envelope_id="1", payload=payload)
+        await channel._on_socket_request(AsyncMock(), request)
+    assert sessions(channel) == ["slack:C:U1", "slack:C:U2"]
+    assert find("fleet_health:state_of_library")("slack", channel) == {"connected": False}
+
+
+async def discord() -> None:
+    channel = make("discord", "1")
+    channel._start_typing = AsyncMock()
+    for user in (1, 2):
+        message = MagicMock(guild=None, content="Hello", type=find("discord:MessageType.default"))
+        message.author = SimpleNamespace(id=user, name="Bo")
+        message.channel = SimpleNamespace(id=9)
+        await channel._process_discord_message(message)
+    assert sessions(channel) == ["discord:9:1"]
+    channel._start_typing.assert_called_once()
+    assert find("fleet_health:state_of_library")("discord", channel) == {"connected": False}
+
+
+async def whatsapp() -> None:
+    channel = make("whatsapp", "+15550100")
+    for number in ("15550100", "15550101"):
+        phone = SimpleNamespace(User=number, Server="s.whatsapp.net")
+        about = SimpleNamespace(MessageSource=SimpleNamespace(Chat=phone, Sender=phone))
+        event = SimpleNamespace(Info=about, Message=SimpleNamespace(conversation="Hello"))
+        await channel._handle_neonize_message(None, event)
+    assert sessions(channel) == ["whatsapp:15550100@s.whatsapp.net"]
+    client = MagicMock()
+    channel._register_handlers(client, handle_messages=True)
+    await client.qr.call_args.args[0](client, b"code")
+    assert not find("fleet_health:state_of_library")("whatsapp", channel)["linked"]
+
+
+def stored_counts() -> None:
+    admission = find("fleet_admission")
+    channel = make("telegram", "7")
+    admission.today = lambda: "2026-12-29"
+    assert not channel.is_allowed("7|renamed")
+    admission.today = lambda: "2026-12-30"
+    assert channel.is_allowed("7|renamed")
+    guest = admission.guest_of("telegram", 7)
+    assert [admission.counts().take(guest) for _ in range(3)] == [True, True, False]
+
+
+async def main() -> None:
+    os.environ["GATEWAY_BOT"] = json.dumps({"audience": "invited", "guest_messages_per_day": 2})
+    shutil.copytree(FIXTURE, Path.home() / ".nanobot/inbox")
+    for part in ("lean", "guests"):
+        find("fleet_tuning:apply")(part)
+    find("fleet_inbox").opened = find("fleet_questions:Inbox")(None, None)
+    stored_counts()
+    for scene in (slack, discord, whatsapp):
+        await scene()
+    waiting = [it["sender_id"] for it in find("nanobot.pairing:list_pending")()]
+    assert waiting == ["U4", "2", "15550101"], waiting
+
+
+asyncio.run(main())

@@ -1,0 +1,79 @@
+"""Connects channels with the few keys that `bot.channels` has."""
+
+import asyncio
+from typing import Any
+
+from fleet_patch import Function, find, replaces, with_channel
+from fleet_service import Contact, contacts
+
+DEVICE_PAUSE_S: float = 10
+
+
+def use_telegram_server() -> None:
+    """Adds the key `apiRoot`, because nanobot knows only Telegram's own server."""
+    server: str = ""
+
+    @replaces("nanobot.channels.telegram.runtime:TelegramChannel", "start")
+    def read_server(original: Function, channel: Any) -> Any:
+        nonlocal server
+        channels = find("nanobot.config.loader:load_config")().channels
+        server = getattr(channels, "telegram", {}).get("apiRoot", "").rstrip("/")
+        return original(channel)
+
+    @replaces("telegram.ext:ApplicationBuilder", "build")
+    def build(original: Function, builder: Any) -> Any:
+        if server:
+            builder.base_url(f"{server}/bot").base_file_url(f"{server}/file/bot")
+        return original(builder)
+
+
+async def ask_for_device(channel: Any) -> str:
+    """Returns the device of the channel's token, or reports the failure and returns nothing."""
+    config = channel.config
+    once = find("nio:AsyncClientConfig")(max_timeouts=0, encryption_enabled=False)
+    proxy = getattr(channel, "_proxy", None)
+    client = find("nio:AsyncClient")(config.homeserver, config=once, proxy=proxy)
+    client.access_token = config.access_token
+    try:
+        reply = await client.whoami()
+        if getattr(reply, "device_id", None) and reply.user_id == config.user_id:
+            return str(reply.device_id)
+        status = reply.transport_response.status
+        failure = f"the server knows no device of {config.user_id} for the token (HTTP {status})"
+        contacts["matrix"] = Contact(failure, status in (200, 401, 403))
+    except Exception as error:  # noqa: BLE001
+        contacts["matrix"] = Contact(f"whoami failed: {type(error).__name__}")
+    finally:
+        await client.close()
+    return ""
+
+
+def find_matrix_device() -> None:
+    @replaces("nanobot.channels.matrix.runtime:MatrixChannel", "start")
+    async def start(original: Function, channel: Any) -> None:
+        config = channel.config
+        while config.access_token and not (config.device_id or config.password):
+            config.device_id = await ask_for_device(channel)
+            await asyncio.sleep(0 if config.device_id else DEVICE_PAUSE_S)
+        await original(channel)
+
+
+def explain_mail_server() -> None:
+    """No default is safe, because a sender can forge the verdict of any other server."""
+
+    @replaces("nanobot.channels.email.runtime:EmailChannel", "start")
+    def start(original: Function, channel: Any) -> Any:
+        config = channel.config
+        is_unstated = getattr(config, "trusted_authserv_ids", None) == []
+        if is_unstated and (config.verify_spf or config.verify_dkim):
+            contacts["email"] = Contact(
+                "senders cannot be verified: set channels.email.trustedAuthservIds in config to "
+                "the first name in the header Authentication-Results of a received mail"
+            )
+        return original(channel)
+
+
+def apply() -> None:
+    with_channel("telegram", use_telegram_server)
+    with_channel("matrix", find_matrix_device)
+    with_channel("email", explain_mail_server)

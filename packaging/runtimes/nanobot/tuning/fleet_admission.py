@@ -1,0 +1,161 @@
+"""Decides whom a bot answers, counts each guest's messages, and keeps conversations apart."""
+
+import functools
+import json
+import time
+from typing import Any
+
+import fleet_persons
+from fleet_bot import BOT, person_of
+from fleet_inbox import OWN_CHANNEL, inbox
+from fleet_patch import Function, find, replaces, with_channel
+from fleet_questions import Inbox
+from fleet_store import Store, fingerprint
+
+CHANNEL: str = "nanobot.channels.base:BaseChannel"
+# With more guests on one day, the bot forgets the count of the guest who has been quiet longest.
+COUNTED_MAX: int = 10_000
+
+
+def today() -> str:
+    return time.strftime("%Y-%m-%d", time.gmtime())
+
+
+class Counts:
+    """The accepted messages of each guest on one day of UTC."""
+
+    def __init__(self, store: Store) -> None:
+        self.store: Store = store
+        self.day: str = ""
+        self.messages: dict[str, int] = {}
+        # The guests who have read the apology, with the limit at that time.
+        self.told: dict[str, int] = {}
+        path = store.folder / "guests.json"
+        with store.dropping_if_damaged(path):
+            stored = json.loads(path.read_text())
+            self.messages = {guest: int(it) for guest, it in stored["messages"].items()}
+            self.told = dict(stored["told"])
+            self.day = stored["day"]
+
+    def is_silenced(self, guest: str) -> bool:
+        return self.day == today() and self.told.get(guest) == BOT.guest_messages_per_day
+
+    def take(self, guest: str) -> bool:
+        """Counts a message, or silences a guest who has none left."""
+        if self.day != today():
+            self.messages.clear()
+            self.told.clear()
+            self.day = today()
+        used = self.messages.pop(guest, 0)
+        has_room = used < BOT.guest_messages_per_day
+        self.messages[guest] = used + has_room
+        if not has_room:
+            self.told[guest] = BOT.guest_messages_per_day
+        if len(self.messages) > COUNTED_MAX:
+            quietest = next(iter(self.messages))
+            del self.messages[quietest]
+            self.told.pop(quietest, None)
+        return has_room
+
+    def save(self) -> None:
+        content = {"day": self.day, "messages": self.messages, "told": self.told}
+        self.store.write(self.store.folder / "guests.json", content)
+
+
+@functools.cache
+def counts() -> Counts:
+    return Counts(inbox().store)
+
+
+def guest_of(channel: str, sender: object) -> str:
+    return fingerprint(channel, person_of(channel, sender))
+
+
+def is_admitted(channel: Any, sender: object) -> bool:
+    person = person_of(channel.name, sender)
+    if {"*", person} & {person_of(channel.name, it) for it in channel.config.allow_from}:
+        return True
+    is_approved: Function = find("nanobot.pairing:is_approved")
+    return BOT.audience == "invited" and bool(is_approved(channel.name, person))
+
+
+def is_allowed(original: Function, channel: Any, sender: object) -> bool:
+    """Channels ask this first, so a silenced guest causes no download and sees no typing."""
+    if channel.name == OWN_CHANNEL:
+        return bool(original(channel, sender))
+    if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
+        return False
+    return is_admitted(channel, sender)
+
+
+def note_stranger(channel: Any, sender: object, name: object) -> None:
+    if BOT.audience == "invited" and not is_admitted(channel, sender):
+        fleet_persons.add_waiting(channel.name, person_of(channel.name, sender), str(name or ""))
+
+
+async def handle(original: Function, channel: Any, **named: Any) -> Any:
+    if channel.name == OWN_CHANNEL:
+        return await original(channel, **named)
+    sender = named["sender_id"]
+    chat = str(named["chat_id"])
+    # nanobot would send a pairing code.
+    if not channel.is_allowed(sender):
+        if named.get("is_dm"):
+            note_stranger(channel, sender, named.get("metadata", {}).get("first_name"))
+        return False
+    person = person_of(channel.name, sender)
+    # Several people can write in a chat, unless the chat is named after its person.
+    if BOT.has_guests and person not in (chat, chat.partition("@")[0]):
+        shared = named.get("session_key") or f"{channel.name}:{chat}"
+        named["session_key"] = f"{shared}:{person}"
+    return await original(channel, **named)
+
+
+def accepts(_original: Function, opened: Inbox, message: Any, key: str) -> bool:
+    """Runs after the inbox has dropped repeats, so that a message counts once."""
+    if not BOT.is_guest(message.channel, message.sender_id):
+        return True
+    guest = guest_of(message.channel, message.sender_id)
+    if counts().is_silenced(guest):
+        return False
+    has_room = counts().take(guest)
+    if not has_room:
+        make = find("nanobot.bus.events:OutboundMessage")
+        apology = make(message.channel, message.chat_id, BOT.apology, metadata=message.metadata)
+        opened.outbox.add_answer(apology, [key])
+        opened.store.remember(key)
+    counts().save()
+    return has_room
+
+
+def check_telegram() -> None:
+    replaces("nanobot.channels.telegram.runtime:TelegramChannel", "is_allowed")(is_allowed)
+
+
+def check_slack() -> None:
+    """Slack's channel ignores `allowFrom`, and checks no sender outside direct chats."""
+    owner = "nanobot.channels.slack.runtime:SlackChannel"
+    replaces(owner, "is_allowed")(is_allowed)
+
+    @replaces(owner, "_is_allowed")
+    def check(original: Function, channel: Any, sender: str, *place: Any) -> Any:
+        return channel.is_allowed(sender) and original(channel, sender, *place)
+
+
+def check_discord() -> None:
+    """Discord's channel downloads a stranger's files, and then types for ever."""
+
+    @replaces("nanobot.channels.discord.runtime:DiscordChannel", "_should_accept_inbound")
+    def check(original: Function, channel: Any, message: Any, sender: str, text: str) -> Any:
+        if message.guild is None:
+            note_stranger(channel, sender, message.author.name)
+        return channel.is_allowed(sender) and original(channel, message, sender, text)
+
+
+def apply() -> None:
+    replaces(CHANNEL, "is_allowed")(is_allowed)
+    replaces(CHANNEL, "_handle_message")(handle)
+    replaces("fleet_questions:Inbox", "accepts")(accepts)
+    with_channel("telegram", check_telegram)
+    with_channel("slack", check_slack)
+    with_channel("discord", check_discord)

@@ -1,0 +1,72 @@
+"""Decides what the people who write to a bot may do. The node states the bot in `GATEWAY_BOT`."""
+
+import json
+import os
+from dataclasses import dataclass, field, fields
+
+VARIABLE: str = "GATEWAY_BOT"
+# The tools and commands that each name of `allow` opens. Those of a later version stay closed.
+TOOLS: dict[str, set[str]] = {
+    "shell": {"exec", "exec_session", "list_exec_sessions", "run_cli_app", "rg"},
+    "files": {"read_file", "write_file", "apply_patch", "list_dir", "find_files", "grep"},
+    "web": {"web_search", "web_fetch"},
+    "sessions": {"search_sessions", "read_session", "send_session_message", "message"},
+    "schedules": {"cron"},
+}
+COMMANDS: dict[str, set[str]] = {
+    "commands": {"/new", "/stop", "/compact", "/status", "/help"},
+    "models": {"/model"},
+}
+
+
+def person_of(channel: str, sender: object) -> str:
+    """Returns the same id for each spelling of a sender."""
+    match channel:
+        case "telegram":
+            # A user name follows the number, and its holder can change the name.
+            return str(sender).partition("|")[0]
+        case "whatsapp":
+            return str(sender).removeprefix("+")
+        case "email":
+            return str(sender).lower()
+        case _:
+            return str(sender)
+
+
+@dataclass(frozen=True)
+class Bot:
+    # The build tries the tuning with these defaults, which need every patch.
+    audience: str = "everyone"
+    apology: str = ""
+    allow: list[str] = field(default_factory=list)
+    guest_messages_per_day: int = 0
+    me: dict[str, list[str]] = field(default_factory=dict)
+
+    @property
+    def has_guests(self) -> bool:
+        return self.audience != "me"
+
+    def opens(self, ability: str) -> bool:
+        return not self.has_guests or ability in self.allow
+
+    def is_guest(self, channel: str, sender: object) -> bool:
+        stated = self.me.get("mail" if channel == "email" else channel, [])
+        owners = {person_of(channel, it) for it in stated}
+        return self.has_guests and person_of(channel, sender) not in owners
+
+    def offers_tool(self, name: str) -> bool:
+        if name.startswith("mcp_"):
+            return self.opens("mcp")
+        return any(name in TOOLS.get(it, ()) for it in self.allow)
+
+    def offers_command(self, name: str) -> bool:
+        return any(name in COMMANDS.get(it, ()) for it in self.allow)
+
+
+def read_bot() -> Bot:
+    """Ignores unknown keys, because a node can be newer than this installation."""
+    stated = json.loads(os.environ.get(VARIABLE, "{}"))
+    return Bot(**{it.name: stated[it.name] for it in fields(Bot) if it.name in stated})
+
+
+BOT: Bot = read_bot()

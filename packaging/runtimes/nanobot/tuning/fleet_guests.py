@@ -1,0 +1,124 @@
+"""Turns nanobot, which is one person's assistant, into a bot that strangers can write to.
+
+Each way is closed at the one place that all its traffic passes, and by a list of what may pass:
+
+| way | place |
+|---|---|
+| senders, their limits and their conversations | `fleet_admission` |
+| the prompt, the tools and the memory | `fleet_persona` |
+| commands, and texts on their way to a chat | this file |
+| texts that a channel sends by itself | this file, with one function for each channel |
+
+nanobot.toml switches off the jobs that work across conversations: dream and heartbeat.
+"""
+
+import re
+from typing import Any
+
+import fleet_admission
+import fleet_persona
+from fleet_bot import BOT
+from fleet_inbox import MANAGER, OWN_CHANNEL
+from fleet_outbox import is_event
+from fleet_patch import Function, find, replaces, with_channel
+from fleet_questions import Inbox
+
+# Streams have the model's words. Only a permitted command has a result.
+READABLE_EVENTS: tuple[str, ...] = ("StreamDeltaEvent", "StreamEndEvent", "CommandResultEvent")
+
+
+def may_run(channel: str, sender: object, text: str) -> bool:
+    """Returns whether a text may count as a command. Any other text goes to the model."""
+    name = re.split(r"[\s@]", text.strip().lower(), maxsplit=1)[0]
+    # The node cancels a turn with this command.
+    if channel == OWN_CHANNEL and text == "/stop":
+        return True
+    # The owner sees the bot as guests do, but needs this command to revoke an admission.
+    if name == "/pairing":
+        return not BOT.is_guest(channel, sender)
+    return not BOT.has_guests or BOT.offers_command(name)
+
+
+def close_commands() -> None:
+    find("nanobot.command.router:CommandRouter.command_name")
+
+    @replaces("nanobot.agent.loop", "command_text")
+    def command_text(original: Function, message: Any) -> Any:
+        is_permitted = may_run(message.channel, message.sender_id, message.content)
+        return original(message) if is_permitted else ""
+
+    # `/start` is a question like any other, so the inbox must keep it until its answer.
+    @replaces("fleet_questions:Inbox", "is_command")
+    def is_command(_original: Function, inbox: Inbox, message: Any) -> bool:
+        text = find("nanobot.agent.loop:command_text")(message)
+        return inbox.agent.commands.command_name(text) is not None
+
+
+def close_texts() -> None:
+    def apologise(*_args: Any) -> str:
+        return BOT.apology
+
+    replaces(fleet_admission.CHANNEL, "format_turn_failure_notice")(apologise)
+    replaces("nanobot.agent.runner:AgentRunner", "_max_iterations_fallback")(apologise)
+
+    @replaces(MANAGER, "_send_once")
+    async def send(original: Function, _manager: Any, channel: Any, message: Any) -> None:
+        is_readable = message.event is None or any(is_event(message, it) for it in READABLE_EVENTS)
+        is_asked_for = is_event(message, "ContextCompactionEvent") and message.event.notify
+        if is_readable or is_asked_for or message.channel == OWN_CHANNEL or not BOT.has_guests:
+            await original(channel, message)
+
+
+def close_telegram() -> None:
+    owner = "nanobot.channels.telegram.runtime:TelegramChannel"
+    forward: Function = find(f"{owner}._forward_command")
+
+    async def route(_original: Function, channel: Any, update: Any, context: Any) -> None:
+        sender = getattr(update.effective_user, "id", "")
+        if update.message and may_run("telegram", sender, update.message.text):
+            await forward(channel, update, context)
+        else:
+            await channel._on_message(update, context)
+
+    for handler in ("_on_start", "_on_help", "_forward_command"):
+        replaces(owner, handler)(route)
+    # The channel would drop an unknown command, and the `/start CODE` of a link.
+    find(f"{owner}.TELEGRAM_DEDICATED_COMMAND_RE")
+    find(owner).TELEGRAM_DEDICATED_COMMAND_RE = re.compile("^/")
+    menu = find(f"{owner}._MENU_COMMANDS")
+    find(owner)._MENU_COMMANDS = [it for it in menu if may_run("telegram", "", f"/{it}")]
+
+
+def close_discord() -> None:
+    # Discord's own commands answer strangers, too. A typed command still works.
+    @replaces("nanobot.channels.discord.runtime:DiscordBotClient", "_register_app_commands")
+    def register(_original: Function, _client: Any) -> None:
+        pass
+
+
+def close_mail() -> None:
+    @replaces("nanobot.channels.email.runtime:EmailChannel", "_reply_subject")
+    def subject(original: Function, channel: Any, asked: str) -> Any:
+        return original(channel, "Re:" if asked.strip() in ("", "nanobot reply") else asked)
+
+
+def note_missing_link() -> None:
+    """WhatsApp offers a QR code only to a bot without an account. `/health` reports that."""
+
+    @replaces("nanobot.channels.whatsapp.runtime:WhatsAppChannel", "_register_handlers")
+    def register(original: Function, channel: Any, client: Any, **named: Any) -> None:
+        async def note(_code: bytes) -> None:
+            channel.needs_link = True
+
+        original(channel, client, **{"qr_handler": note} | named)
+
+
+def apply() -> None:
+    close_texts()
+    close_commands()
+    fleet_admission.apply()
+    fleet_persona.apply()
+    with_channel("telegram", close_telegram)
+    with_channel("discord", close_discord)
+    with_channel("email", close_mail)
+    with_channel("whatsapp", note_missing_link)

@@ -1,0 +1,147 @@
+"""Gives the model the bot's persona and skills, and only the tools that the definition opens."""
+
+import functools
+from datetime import datetime
+from pathlib import Path
+from typing import Any, ClassVar
+from zoneinfo import ZoneInfo
+
+from fleet_bot import BOT
+from fleet_inbox import AGENT
+from fleet_patch import Function, find, replaces, require_attributes
+
+CONTEXT: str = "nanobot.agent.context:ContextBuilder"
+SKILL_TOOL: str = "read_skill"
+# The channel of nanobot's own jobs, such as the dream that keeps the memory.
+JOB_CHANNEL: str = "cli"
+# Below nanobot's limit, beyond which a result moves to a file that the model could not read.
+PAGE_CHARACTERS: int = 12_000
+# The folder in the workspace to which the file tools are confined.
+SHARED_FOLDER: str = "shared"
+
+
+class SkillReader:
+    """A tool that reads only skills, because nanobot's `read_file` also reaches guests' files."""
+
+    name: str = SKILL_TOOL
+    description: str = "Read a file of one of your skills, or list a folder of a skill."
+    read_only: bool = True
+    parameters: ClassVar[dict[str, Any]] = {
+        "type": "object",
+        "properties": {
+            "path": {"type": "string", "description": "such as NAME/SKILL.md"},
+            "offset": {"type": "integer", "minimum": 0, "description": "characters to skip"},
+        },
+        "required": ["path"],
+    }
+
+    def __init__(self, folder: Path) -> None:
+        self.folder: Path = folder.resolve()
+
+    async def execute(self, path: str, offset: int = 0, **_others: Any) -> str:
+        try:
+            place = (self.folder / path).resolve()
+            place.relative_to(self.folder)
+            if place.is_dir():
+                text = "\n".join(sorted(it.name for it in place.iterdir()))
+            else:
+                text = place.read_text(encoding="utf-8")
+        except (OSError, ValueError):
+            return "No skill has such a text file. Begin the path with the name of a skill."
+        end = offset + PAGE_CHARACTERS
+        return text[offset:end] + (f"\n[Continue with offset {end}.]" if text[end:] else "")
+
+
+@functools.cache
+def persona_of(workspace: Path) -> str:
+    """Reads the file once, because a dream rewrites the file from what people have said."""
+    return (workspace / "SOUL.md").read_text(encoding="utf-8", errors="replace")
+
+
+@functools.cache
+def skills_of(workspace: Path) -> str:
+    lines: list[str] = []
+    for path in sorted(workspace.glob("skills/*/SKILL.md")):
+        text = path.read_text(encoding="utf-8", errors="replace")
+        head = find("nanobot.agent.skills:parse_skill_metadata")(text) or {}
+        summary = text if head.get("always") else head.get("description", "")
+        lines.append(f"- {path.parent.name}/SKILL.md: {summary}")
+    if lines and BOT.opens("shell"):
+        lines.append(f"These paths begin at {workspace / 'skills'}.")
+    advice = f"If one of these skills fits a message, first read the skill with `{SKILL_TOOL}`."
+    return "\n".join([advice, *lines]) if lines else ""
+
+
+def prompt_for_guests(context: Any, named: dict[str, Any]) -> list[str]:
+    """Returns what follows the persona. Parts that change come last, for the provider's cache."""
+    parts = [context._load_bootstrap_files(include_memory=False), skills_of(context.workspace)]
+    if servers := named.get("mcp_servers"):
+        render: Function = find("nanobot.utils.prompt_templates:render_template")
+        parts.append(render("agent/mcp_servers.md", servers=servers))
+    if named.get("channel") and context._reply_format_for:
+        parts.append(context._reply_format_for(named["channel"]))
+    if BOT.opens("memory"):
+        parts.append(context.memory.read_memory())
+    parts.append(f"Today is {datetime.now(ZoneInfo(context.timezone or 'UTC')):%A, %Y-%m-%d}.")
+    if summary := named.get("session_summary"):
+        parts.append(f"Earlier in this conversation:\n{summary['text']}")
+    return parts
+
+
+def build_prompt(original: Function, context: Any, **named: Any) -> Any:
+    if named.get("channel") == JOB_CHANNEL:
+        return original(context, **named)
+    persona = persona_of(context.workspace)
+    if BOT.has_guests:
+        rest = prompt_for_guests(context, named)
+    else:
+        rest = [original(context, **named).replace(f"## SOUL.md\n\n{persona}", "")]
+    return "\n\n".join(filter(None, [persona, *rest]))
+
+
+def register_tools(original: Function, agent: Any) -> None:
+    """Keeps closed tools out of the registry, so that a model cannot call one by its name."""
+    tools = agent.tools
+    register: Function = tools.register
+    tools.register = lambda tool: register(tool) if BOT.offers_tool(tool.name) else None
+    original(agent)
+    for name in tools.tool_names:
+        if not BOT.offers_tool(name):
+            tools.unregister(name)
+    persona_of(agent.workspace)
+    if skills_of(agent.workspace):
+        reader = type("SkillTool", (SkillReader, find("nanobot.agent.tools.base:Tool")), {})
+        register(reader(agent.workspace / "skills"))
+
+
+def confine_files(original: Function, scopes: Any, **named: Any) -> Any:
+    """Keeps the file tools away from the settings, the persona and the conversations."""
+    if named["channel"] == JOB_CHANNEL or BOT.opens("shell") or not BOT.opens("files"):
+        return original(scopes, **named)
+    folder = Path(scopes.default_workspace) / SHARED_FOLDER
+    folder.mkdir(exist_ok=True)
+    return type(scopes)(folder, True).default()
+
+
+def apply() -> None:
+    require_attributes(CONTEXT, "_reply_format_for", "timezone")
+    replaces(CONTEXT, "build_system_prompt")(build_prompt)
+    if not BOT.has_guests:
+        return
+    replaces(AGENT, "_register_default_tools")(register_tools)
+    replaces("nanobot.security.workspace_access:WorkspaceScopeResolver", "for_turn")(confine_files)
+
+    # A `$name` in a message would load one of nanobot's own skills.
+    @replaces(CONTEXT, "build_explicit_skill_context")
+    def load_no_skill(*_args: Any) -> None:
+        pass
+
+    # nanobot would add a path of HOME to each message.
+    @replaces("nanobot.agent.tools.runtime_control:AgentRuntimeControl", "workspace_context")
+    async def name_folder(original: Function, *args: Any) -> Any:
+        return await original(*args) if BOT.opens("shell") or BOT.opens("files") else None
+
+    # The summaries of all conversations would meet in one file, from which dreams make the memory.
+    @replaces("nanobot.agent.memory:MemoryStore", "append_history")
+    def archive(original: Function, *args: Any) -> Any:
+        return original(*args) if BOT.opens("memory") else 0
