@@ -103,3 +103,34 @@ accept_runtime() {
   done <<<"$losses"
   [ -z "$options" ] || die "$2 $3 loses a channel or a promise: choose another version, or add$options"
 }
+
+# Replaces the tuning of an installed nanobot, and keeps its libraries: refresh_nanobot FOLDER.
+#
+# The search for the fitting parts runs fetched code, so it runs without root, in a folder that links to the libraries.
+refresh_nanobot() {
+  local into=$1 work=${1%/*}/.${1##*/} recipe=$root/packaging/runtimes/nanobot lost schema
+  ! cmp -s <(cat "$recipe"/tuning/*.py) <(cat "$into"/tuning/*.py) || return 0
+  say "renewing the tuning of $into"
+  rm -rf "$work"
+  install -D -m 644 -t "$work/tuning" "$recipe"/tuning/*.py
+  cp -a "$into/bin" "$into/pyvenv.cfg" "$work/"
+  ln -s "$into/lib" "$work/lib"
+  if ! without_root "$work" "$work/bin/python" -I -m compileall -q -d "$into/tuning" tuning ||
+    ! without_root "$work" "$work/bin/python" -I -m fleet_tuning "$work"; then
+    say "$into keeps its tuning, because the new one does not run there; the reason stands above"
+  elif lost=$(grep -s -v -x -F -f "$work/tuning/fitting" "$into/tuning/fitting"); then
+    say "$into keeps its tuning, because these parts of the new one do not fit: ${lost//$'\n'/, }"
+  else
+    if schema=$(without_root "$work" "$work/bin/python" -I -m fleet_schema); then
+      install -m 644 <(echo "$schema") "$into/config-schema.new"
+      mv -T "$into/config-schema.new" "$into/config-schema.json"
+    fi
+    without_root "$work" chmod -R a+rX,go-w,ug-s tuning
+    chown -R -h 0:0 "$work"
+    sync --file-system "$work"
+    [ ! -e "$into/tuning" ] || mv -T "$into/tuning" "$work/previous"
+    mv -T "$work/tuning" "$into/tuning"
+    sync --file-system "$into"
+  fi
+  rm -rf "$work"
+}
