@@ -60,6 +60,7 @@ use fleet_proto::{
 use fleet_raft::Threads;
 use fleet_runtime::{Config, OnShutdown, journal, stop_signal, telemetry, watchdog::Watchdog};
 use fleet_types::{AgentClass, Epoch, HostPort, LeaseTiming};
+use futures::future::LocalBoxFuture;
 use sd_notify::NotifyState;
 use tokio::{
     sync::{mpsc, watch},
@@ -123,7 +124,14 @@ struct Daemon {
 ///
 /// # Errors
 /// When the node cannot start, or has to stop because its storage failed.
-pub async fn run(config: Config, version: &'static str) -> Result<Ended> {
+#[inline(never)]
+pub fn run(config: Config, version: &'static str) -> LocalBoxFuture<'static, Result<Ended>> {
+    // Rust compiles an async function in the crate that polls it. The box keeps the daemon out of
+    // the command line's crate, which is hardly optimised.
+    Box::pin(start_and_run(config, version))
+}
+
+async fn start_and_run(config: Config, version: &'static str) -> Result<Ended> {
     // Start the watchdog before the storage opens, because opening may take a while.
     let watchdog = start_watchdog()?;
     let data = DataDir::new(&config.data_dir);
