@@ -5,6 +5,8 @@
 // attempt, and OpenClaw takes the answer for delivered. From then on, only the send is repeated.
 "use strict";
 const { AsyncLocalStorage } = require("node:async_hooks");
+const guestReplies = require("./guest-replies.cjs");
+const { beginTurn } = require("./guests.cjs");
 const { awaitCopy, importSdk } = require("./helpers.cjs");
 const { Outbox } = require("./outbox.cjs");
 const { lastFailure } = require("./telegram-sends.cjs");
@@ -73,7 +75,8 @@ async function sendAgain(answer) {
   // OpenClaw ties the original objects to their turn, and would refuse them now.
   const payloads = answer.batch.payloads.map((payload) => ({ ...payload }));
   const call = { ...answer.batch, ...WITHOUT_QUEUE, payloads, cfg: getRuntimeConfig() };
-  await runAttempt(answer, "batch", () => sendDurableMessageBatch(call));
+  const send = () => sendDurableMessageBatch(call);
+  await runAttempt(answer, "batch", () => guestReplies.sendChecked(send));
 }
 
 /** @type {(answer: Answer, error: unknown) => void} */
@@ -109,7 +112,7 @@ function batchOfReply({ channel, accountId, agentId, admission, ctxPayload }, pa
  * Wraps the function that hands the reply of a turn to the turn's channel.
  * @type {(deliver: Function, turn: object) => Function}
  */
-const deliverReply = (deliver, turn) => async (payload, info, ...rest) => {
+const replyThroughOutbox = (deliver, turn) => async (payload, info, ...rest) => {
   const batch = batchOfReply(turn, payload, info.kind);
   if (!batch) return deliver(payload, info, ...rest);
   const answer = outbox().add(batch);
@@ -135,7 +138,7 @@ const deliverReply = (deliver, turn) => async (payload, info, ...rest) => {
  * it on every channel. Tools and jobs stay with OpenClaw's queue, because they need the result.
  * @type {(send: Function) => Function}
  */
-const sendMessageBatch = (send) => async (call, deliver, ...rest) => {
+const batchThroughOutbox = (send) => async (call, deliver, ...rest) => {
   const outer = currentAttempt();
   const isReply = outer
     ? outer.stage === "reply" && outer.answer.batch.channel === call.channel
@@ -160,6 +163,18 @@ const sendMessageBatch = (send) => async (call, deliver, ...rest) => {
     const receipt = { platformMessageIds: [answer.id], parts: [], sentAt: Date.now() };
     return { status: "sent", results: [{ channel: call.channel, messageId: answer.id }], receipt };
   }
+};
+
+/** @type {(deliver: Function, turn: any) => Function} OpenClaw calls this before each turn. */
+function deliverReply(deliver, turn) {
+  beginTurn(turn.ctxPayload);
+  return (...call) => guestReplies.sendChecked(() => replyThroughOutbox(deliver, turn)(...call));
+}
+
+/** @type {(send: Function) => Function} */
+const sendMessageBatch = (send) => async (call, ...rest) => {
+  guestReplies.checkBatch(call);
+  return guestReplies.sendChecked(() => batchThroughOutbox(send)(call, ...rest));
 };
 
 /**

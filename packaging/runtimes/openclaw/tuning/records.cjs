@@ -73,6 +73,14 @@ class Records {
     }
   }
 
+  /** @type {(sinceMs: number, countMax: number) => void} Deletes older and further records. */
+  trim(sinceMs, countMax) {
+    for (const { id, atMs } of this.all.values()) {
+      if (atMs >= sinceMs && this.all.size <= countMax) return;
+      this.delete(id);
+    }
+  }
+
   /** @param {string} id */
   delete(id) {
     try {

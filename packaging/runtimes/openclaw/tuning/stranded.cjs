@@ -5,6 +5,7 @@
 "use strict";
 const fs = require("node:fs");
 const { outbox } = require("./delivery.cjs");
+const { checkReply } = require("./guest-replies.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { AGE_MAX_MS } = require("./outbox.cjs");
 
@@ -39,7 +40,7 @@ function rescue(agentId, sessionKey, { pendingFinalDelivery: pending }) {
     const context = { channelId: channel, accountId, conversationId: to, sessionKey };
     const answer = outbox().add({
       channel, to, accountId, threadId,
-      payloads: [{ text: pending.text }],
+      payloads: [checkReply({ text: pending.text }, { kind: "final", sessionKey }) ?? {}],
       session: { agentId, key: sessionKey },
       replyPayloadSendingHook: { kind: "final", channel, sessionKey, context },
     });

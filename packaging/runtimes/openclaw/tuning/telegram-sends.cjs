@@ -3,6 +3,7 @@
 // OpenClaw streams an answer into a preview. If the preview's send has an unknown result, OpenClaw
 // assumes that the customer has the answer. And its errors for a refusal lack the status.
 "use strict";
+const { withoutDirectSends } = require("./guest-replies.cjs");
 
 const CHATS_MAX = 10_000;
 const WRITES = /^(send(?!ChatAction|\w*Draft)|editMessageText)/;
@@ -27,7 +28,14 @@ async function watch(call, method, payload, signal) {
 }
 
 /** @type {(create: Function) => Function} */
-const createRawApi = (create) => (...call) => create(...call).use(watch);
+const createRawApi = (create) => (...call) => {
+  const api = create(...call).use(watch);
+  // A transformer would run behind OpenClaw's rate limiter, which loses the caller's context.
+  const get = (raw, method) => WRITES.test(String(method))
+    ? withoutDirectSends(raw[method], (payload) => payload.chat_id)
+    : raw[method];
+  return { ...api, raw: new Proxy(api.raw, { get }) };
+};
 
 /** @type {(batch: import("./outbox.cjs").Batch, sinceMs?: number) => any} */
 function lastFailure({ channel, to }, sinceMs = 0) {

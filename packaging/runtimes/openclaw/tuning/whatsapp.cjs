@@ -1,6 +1,7 @@
 // Puts the inbox and the sender between Baileys, WhatsApp's library, and OpenClaw's plugin.
 "use strict";
 const { hash } = require("node:crypto");
+const { withoutDirectSends } = require("./guest-replies.cjs");
 const { Records } = require("./records.cjs");
 const { noteReadable, noteUnreadable } = require("./unanswered.cjs");
 const { Inbox } = require("./whatsapp-inbox.cjs");
@@ -33,6 +34,7 @@ function makeWASocket(make, baileys, config) {
   // After a 502 in place of the WebSocket, Baileys would wait a minute for its timeout.
   socket.ws.on("unexpected-response", () => socket.ws.socket.terminate());
   sender.attach(socket);
+  socket.sendMessage = withoutDirectSends(socket.sendMessage, (jid) => jid);
   protections.set(socket, { baileys, inbox: new Inbox(socket, arrivals), sender });
   return socket;
 }

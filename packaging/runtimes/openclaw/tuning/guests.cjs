@@ -1,0 +1,114 @@
+// Protects the guests of a bot from each other, and its owner from the guests.
+//
+// The table `bot` in crates/definition/runtimes/openclaw.toml does all that configuration can do.
+// This file limits what reaches the model, and `guest-replies.cjs` limits what reaches a chat.
+"use strict";
+const fs = require("node:fs");
+const path = require("node:path");
+const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
+const { DailyLimit } = require("./guest-limit.cjs");
+const replies = require("./guest-replies.cjs");
+
+const { HOME } = process.env;
+const WORKSPACE = `${HOME}/workspace`;
+// The other files of a workspace have notes from earlier chats, or the ritual of a first start.
+const INSTRUCTIONS = ["AGENTS.md", "SOUL.md", "IDENTITY.md"];
+const MEMORIES = ["MEMORY.md", "USER.md"];
+const MODEL_COMMAND = /^\/models?( +[^\s/]\S*)?$/;
+
+/** @type {DailyLimit | undefined} */
+let limit;
+let isRegistered = false;
+
+/**
+ * Ends a gateway that could not protect its guests.
+ * @type {(applied: string[]) => void}
+ */
+function checkParts(applied) {
+  if (!HAS_GUESTS) return;
+  const { channels } = JSON.parse(fs.readFileSync(`${HOME}/.openclaw/openclaw.json`, "utf8"));
+  const needed = ["guests", "delivery", ...(channels?.whatsapp ? ["whatsapp"] : [])];
+  const missing = needed.filter((part) => !applied.includes(part));
+  if (missing.length === 0) return;
+  console.error(`a bot with guests needs the tuning ${missing.join(" and ")}: remove the agent's ` +
+    "variable GATEWAY_TUNING, or use a version of OpenClaw that the tuning fits");
+  process.exit(1);
+}
+
+/**
+ * Makes the commands in a message plain text. With configuration alone, OpenClaw would ignore
+ * such a message, or answer with a refusal.
+ * @type {(message: Record<string, any>) => void}
+ */
+function beginTurn(message) {
+  if (!HAS_GUESTS) return;
+  if (!isRegistered) throw new Error("the bot answers no guest without the plugin fleet-guests");
+  const text = (message.CommandBody ?? "").trim();
+  const isOpen = allowsAny("commands") || (allowsAny("models") && MODEL_COMMAND.test(text));
+  replies.noteTurn(message.SessionKey, isOpen && text.startsWith("/"));
+  if (isOpen) return;
+  Object.assign(message, {
+    CommandInterpretationSuppressed: true,
+    CommandAuthorized: false,
+    CommandSource: undefined,
+    CommandTurn: { kind: "normal", source: "message", authorized: false, body: "" },
+    BodyForCommands: "",
+    commandText: "",
+  });
+}
+
+/** @type {(message: Record<string, string>) => { handled: true, text?: string } | undefined} */
+function countMessage({ channel, senderId, sessionKey, messageId }) {
+  // WhatsApp puts a plus before a number. Only the owner reaches the control page.
+  const isSender = (id) => id === senderId || `+${id}` === senderId;
+  if (channel === "webchat" || BOT.me[channel]?.some(isSender)) return undefined;
+  limit ??= new DailyLimit(BOT.guest_messages_per_day);
+  const verdict = limit.count(`${channel} ${senderId ?? sessionKey}`, messageId);
+  if (verdict === "answer") return undefined;
+  return { handled: true, text: verdict === "apology" ? BOT.apology : undefined };
+}
+
+/**
+ * Limits reading to the skills, because the workspace also has notes and other guests' uploads.
+ * @type {(call: { params: { path?: unknown } }) => object}
+ */
+function readOnlySkills({ params }) {
+  const named = path.resolve(WORKSPACE, String(params.path).replace(/^~(?=\/)/, HOME));
+  const isSkill = fs.existsSync(named) &&
+    `${fs.realpathSync(named)}/`.startsWith(`${fs.realpathSync(WORKSPACE)}/skills/`);
+  if (isSkill) return { params: { ...params, path: named } };
+  return { block: true, blockReason: `No such file in ${WORKSPACE}/skills.` };
+}
+
+/** @type {(event: { context: { bootstrapFiles: Record<string, any>[] } }) => void} */
+function chooseInstructions({ context }) {
+  const names = allowsAny("memory") ? [...INSTRUCTIONS, ...MEMORIES] : INSTRUCTIONS;
+  context.bootstrapFiles =
+    context.bootstrapFiles.filter(({ name, missing }) => !missing && names.includes(name));
+}
+
+/** @type {(config: any) => object | undefined} */
+function ownersModel(config) {
+  const { model } = config.agents.defaults;
+  const [provider, ...name] = String(model?.primary ?? model).split("/");
+  if (name.length === 0) return undefined;
+  return { providerOverride: provider, modelOverride: name.join("/") };
+}
+
+/** @type {(api: any) => void} */
+function register(api) {
+  if (BOT) replies.register(api);
+  if (!HAS_GUESTS) return;
+  api.on("before_dispatch", countMessage);
+  api.registerHook("agent:bootstrap", chooseInstructions, { name: "fleet-guests" });
+  if (!allowsAny("files", "shell")) {
+    api.on("before_tool_call", readOnlySkills, { matcher: ["read", "ls"] });
+  }
+  // Several commands can choose a model, such as `/new`.
+  if (allowsAny("commands") && !allowsAny("models")) {
+    api.on("before_model_resolve", () => ownersModel(api.runtime.config.current()));
+  }
+  isRegistered = true;
+}
+
+module.exports = { beginTurn, checkParts, register };
