@@ -1,4 +1,5 @@
-// Compiles the ES modules of the installation beside this file into a cache, and runs none of them.
+// Compiles the ES modules of the installation beside this file, and runs none of them.
+// A version that the part `imports` fits gets a pack, and any other the compile cache of Node.js.
 //
 // Usage: node compile.cjs FOLDER
 "use strict";
@@ -6,26 +7,28 @@ const fs = require("node:fs");
 const modules = require("node:module");
 const path = require("node:path");
 const { pathToFileURL } = require("node:url");
-
-process.env.GATEWAY_TUNING = "imports";
-require("./preload.cjs");
-modules.enableCompileCache(process.argv[2]);
+const { findFitting } = require("./parts.cjs");
 
 const DIST = path.resolve(__dirname, "../node_modules/openclaw/dist");
 const CODE = /\.m?js$/;
-// These folders have code for browsers and for cloud workers, and libraries that other files import.
-const SKIPPED = /^(control-ui|worker)\/|node_modules\//;
+// These folders have code for browsers and for cloud workers, libraries that other files import,
+// and our own plugins, which change with the tuning.
+const SKIPPED =
+  /^(worker\/|export-html|extensions\/fleet-)|(^|\/)(control-ui|node_modules|assets)\//;
 
-// Node.js compiles all imports of a module before it notices that a name is missing.
-async function compile(file) {
-  const source = `import { "no such name" as missing } from ${JSON.stringify(pathToFileURL(file))};`;
-  await import(`data:text/javascript,${encodeURIComponent(source)}`).catch(() => {});
-}
-
-async function main() {
-  const files = fs.readdirSync(DIST, { recursive: true }).filter((it) => CODE.test(it) && !SKIPPED.test(it));
-  for (const file of files) await compile(path.join(DIST, file));
+/** @type {(urls: string[], folder: string) => Promise<void>} */
+async function fillCacheOfNode(urls, folder) {
+  modules.enableCompileCache(folder);
+  for (const url of urls) {
+    // Node.js compiles all imports of a module before it notices that a name is missing.
+    const source = `import { "no such name" as missing } from ${JSON.stringify(url)};`;
+    await import(`data:text/javascript,${encodeURIComponent(source)}`).catch(() => {});
+  }
   modules.flushCompileCache();
 }
 
-main();
+const urls = fs.readdirSync(DIST, { recursive: true })
+  .filter((file) => CODE.test(file) && !SKIPPED.test(file))
+  .map((file) => pathToFileURL(path.join(DIST, file)).href);
+if (findFitting(["imports"]).size > 0) require("./build-pack.cjs").buildPack(urls, process.argv[2]);
+else void fillCacheOfNode(urls, process.argv[2]);

@@ -22,6 +22,7 @@ const path = require("node:path");
  *
  * @typedef {object} Part
  * @property {(Edit | Hook)[]} edits the part applies only if all of these fit
+ * @property {string[]} [versions] the only versions of OpenClaw that the part fits
  * @property {(environment: NodeJS.ProcessEnv) => unknown} [isUsed] false to skip the edits
  */
 
@@ -99,7 +100,16 @@ const PARTS = {
   // timeout, and assumes 90 s. The host stops the gateway, and waits for 330 s.
   drain: { edits: [{ prefix: "run-", text: "await readSystemdStopTimeout()", to: "null" }] },
 
-  imports: { edits: [] },
+  // `guests.cjs` explains this part, which uses plugin hooks and the edits of `delivery`.
+  guests: { edits: [] },
+
+  // `lazy.cjs` explains this part. No text shows whether a module may run later than its import,
+  // so the part fits only versions that have passed `scripts/lib/openclaw/play features`.
+  imports: {
+    versions: ["2026.9.6"],
+    isUsed: (environment) => environment.GATEWAY_LAZY_MODULES?.toLowerCase() !== "off",
+    edits: [],
+  },
 
   // A gateway repeats its migrations whenever the hash of its configuration changes, and so after
   // each move. References to variables would not help, because the hash covers their values, and
@@ -274,6 +284,18 @@ function listPlugin(folder) {
   });
 }
 
+/** @type {(part: Part) => boolean} */
+function fitsVersion({ versions }) {
+  const manifest = path.join(DIST, "../package.json");
+  if (!versions || !fs.existsSync(manifest)) return !versions;
+  return versions.includes(JSON.parse(fs.readFileSync(manifest, "utf8")).version);
+}
+
+/** @type {(source: string, edits: (Edit | Hook)[]) => string} */
+function applyEdits(source, edits) {
+  return edits.reduce((edited, { text, to }) => edited.replace(text ?? /.*/s, to), source);
+}
+
 /**
  * Returns the parts among `names` that fit, each with its edits and the files of these edits.
  * @param {string[]} names
@@ -303,9 +325,10 @@ function findFitting(names) {
     return fits ? { ...edit, file: fs.realpathSync(places[0]) } : undefined;
   };
   const known = modules.registerHooks ? names.filter((name) => Object.hasOwn(PARTS, name)) : [];
-  const located = known.map((name) => [name, PARTS[name].edits.map(locate)]);
+  const located = known.filter((name) => fitsVersion(PARTS[name]))
+    .map((name) => [name, PARTS[name].edits.map(locate)]);
   return new Map(located.filter(([, edits]) => edits.every(Boolean)));
 }
 
-module.exports = { PARTS, findFitting };
+module.exports = { PARTS, applyEdits, findFitting };
 if (require.main === module) console.log([...findFitting(Object.keys(PARTS)).keys()].join(","));

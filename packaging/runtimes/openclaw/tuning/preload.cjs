@@ -4,7 +4,7 @@
 // the parts that edit modules. This file has the others:
 //
 //   cache    uses the compiled code that `compile.cjs` has stored beside this file
-//   imports  resolves the imports between installed modules with fewer steps
+//   imports  runs each module at its first use, as `lazy.cjs` explains
 //   sweep    looks after cloud workers every 30 minutes instead of every minute, unless there are any
 //
 // The host reads the names of the applied parts from the file FLEET_TUNING_REPORT.
@@ -14,7 +14,7 @@ const modules = require("node:module");
 const path = require("node:path");
 const { pathToFileURL } = require("node:url");
 const threads = require("node:worker_threads");
-const { PARTS, findFitting } = require("./parts.cjs");
+const { PARTS, applyEdits, findFitting } = require("./parts.cjs");
 
 // Some threads have an environment of their own.
 if (threads.isMainThread) {
@@ -26,89 +26,58 @@ if (threads.isMainThread) {
 const [ENVIRONMENT, APPLIED] = threads.getEnvironmentData(__filename);
 // Key under which a thread finds the URL of its first module.
 const ENTRY = `${__filename} entry`;
-const PACKAGES = `${pathToFileURL(path.resolve(__dirname, "../node_modules"))}/`;
-const DIST = `${PACKAGES}openclaw/dist/`;
 const SWEEP_PAUSE_MS = 30 * 60_000;
+
+/** @type {(name: string) => boolean} */
+function isUsed(name) {
+  return APPLIED.has(name) && (!PARTS[name].isUsed || Boolean(PARTS[name].isUsed(ENVIRONMENT)));
+}
 
 // Node.js reads its cache from a folder whose name ends with the user's number, so each agent needs a link.
 function useCache() {
   const stored = path.join(__dirname, "cache");
   const links = path.join(ENVIRONMENT.TMPDIR ?? "/tmp", "shared-compile-cache");
   if (!fs.existsSync(stored)) throw new Error(`run ${__dirname}/build-cache as root`);
+  // OpenClaw would otherwise start a second process for a cache of its own.
+  process.env.OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED = "1";
+  // The pack has its own byte code.
+  if (fs.existsSync(path.join(stored, "modules.sqlite"))) return;
   if (threads.isMainThread) {
     fs.rmSync(links, { recursive: true, force: true });
     fs.mkdirSync(links);
     for (const entry of fs.readdirSync(stored)) {
       fs.symlinkSync(path.join(stored, entry), path.join(links, `${entry}-${process.getuid()}`));
     }
-    // The gateway's child processes use the cache, too. OpenClaw would otherwise start a second process for
-    // a cache of its own.
+    // The gateway's child processes use the cache, too.
     process.env.NODE_COMPILE_CACHE = links;
-    process.env.OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED = "1";
   }
   modules.enableCompileCache(links);
 }
 
-const moduleFolders = new Map();
-
-// Returns whether the `.js` files in a folder are ES modules.
-function hasModules(folder) {
-  if (!moduleFolders.has(folder)) {
-    const manifest = new URL("package.json", folder);
-    const parent = new URL("..", folder).href;
-    const answer = fs.existsSync(manifest)
-      ? JSON.parse(fs.readFileSync(manifest, "utf8")).type === "module"
-      : parent.length > PACKAGES.length && hasModules(parent);
-    moduleFolders.set(folder, answer);
-  }
-  return moduleFolders.get(folder);
-}
-
-const folderOf = (url) => url.slice(0, url.lastIndexOf("/") + 1);
-const resolvedImports = new Map();
-
-// Node.js parses the long `exports` of OpenClaw's manifest again for each of some 40,000 imports.
-function resolve(specifier, context, next) {
-  const { parentURL, conditions, importAttributes } = context;
-  const isPlainImport = !conditions?.includes("require") && importAttributes?.type === undefined;
-  if (!isPlainImport || !parentURL?.startsWith(PACKAGES)) return next(specifier, context);
-  const folder = folderOf(parentURL);
-  const key = `${folder} ${specifier}`;
-  let resolved = resolvedImports.get(key);
-  if (resolved === undefined) {
-    const url = specifier.startsWith(".") ? new URL(specifier, folder).href : "";
-    const isInstalled = url.startsWith(PACKAGES) && !url.includes("/node_modules/", DIST.length);
-    const isModule = isInstalled && (url.endsWith(".mjs") || (url.endsWith(".js") && hasModules(folderOf(url))));
-    // Node.js reports a missing file, because callers expect its error code.
-    resolved = isModule && fs.existsSync(new URL(url)) ? { url, format: "module" } : next(specifier, context);
-    resolvedImports.set(key, resolved);
-  }
-  return { ...resolved, shortCircuit: true };
-}
-
 /**
- * Edits the modules of OpenClaw as they load.
- * @returns {void}
+ * Edits the modules of OpenClaw as Node.js loads them.
+ * @returns {Map<string, import("./parts.cjs").Edit[]>} the edits of this thread, by URL
  */
 function editModules() {
-  const used = [...APPLIED].filter(([name]) => !PARTS[name].isUsed || PARTS[name].isUsed(ENVIRONMENT));
+  const used = [...APPLIED].filter(([name]) => isUsed(name));
   const edits = used.flatMap(([, edits]) => edits).filter((edit) => edit.to !== undefined);
   const byUrl = Map.groupBy(edits, (edit) => pathToFileURL(edit.file).href);
   // A hook slows every import down, so other threads get it only if their first module has edits.
-  if (threads.isMainThread ? byUrl.size === 0 : !byUrl.has(threads.getEnvironmentData(ENTRY))) return;
+  const entry = threads.getEnvironmentData(ENTRY);
+  if (threads.isMainThread ? APPLIED.size === 0 : !byUrl.has(entry)) return new Map();
   const applied = [...APPLIED.keys()];
-  globalThis[Symbol.for("gateway-tuning")] = { ...require("./helpers.cjs"), applied, require };
+  const shared = { ...require("./helpers.cjs"), applied, edits: byUrl, require };
+  globalThis[Symbol.for("gateway-tuning")] = shared;
   // The outbox must load before any turn, because its timers keep the context of this moment.
   if (threads.isMainThread && APPLIED.has("delivery")) require("./outbox.cjs");
   /** @type {import("node:module").LoadHookSync} */
   const load = (url, context, next) => {
     const loaded = next(url, context);
     if (!byUrl.has(url)) return loaded;
-    let source = String(loaded.source);
-    for (const { text, to } of byUrl.get(url)) source = source.replace(text ?? /.*/s, to);
-    return { ...loaded, source };
+    return { ...loaded, source: applyEdits(String(loaded.source), byUrl.get(url)) };
   };
   modules.registerHooks({ load });
+  return byUrl;
 }
 
 /**
@@ -165,9 +134,16 @@ try {
   APPLIED.delete("cache");
   console.error(`the gateway starts without the node's compile cache: ${error.message}`);
 }
-if (APPLIED.has("imports")) modules.registerHooks({ resolve });
-editModules();
+const edits = editModules();
+try {
+  const usesByteCode = APPLIED.has("cache");
+  if (isUsed("imports")) require("./lazy.cjs").loadLazily({ edits, usesByteCode });
+} catch (error) {
+  APPLIED.delete("imports");
+  console.error(`the gateway runs all its modules on import, which is slower: ${error.message}`);
+}
 if (threads.isMainThread) {
+  if (ENVIRONMENT.GATEWAY_BOT) require("./guests.cjs").checkParts([...APPLIED.keys()]);
   if (APPLIED.has("sweep")) slowSweep();
   if (APPLIED.has("delivery")) require("./stopping.cjs").delaySigterm();
   if (APPLIED.size > 0) preloadInThreads();
