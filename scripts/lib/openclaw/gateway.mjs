@@ -39,6 +39,8 @@ export class Gateway {
   otherTexts = [];
   /** @type {Promise<unknown> | undefined} The model answers only after this promise. */
   thinking;
+  /** @type {Record<string, string>} Further variables of the gateway. */
+  environment = {};
   #token = randomUUID();
   #port = 0;
   /** @type {Record<string, object>} */
@@ -77,7 +79,7 @@ export class Gateway {
   }
 
   /** @type {import("node:http").RequestListener} */
-  async #complete(request, response) {
+  async complete(request, response) {
     const call = await json(request).catch(() => ({ messages: [] }));
     const said = JSON.stringify(call.messages.filter(({ role }) => role === "user"));
     const number = said.replace(CONTEXT, "").match(/(?<=question )\d+/g)?.at(-1);
@@ -88,14 +90,19 @@ export class Gateway {
     sendReply(call, { content }, response);
   }
 
+  /** @type {(config: object) => object} Lets a subclass change the configuration. */
+  adjust(config) {
+    return config;
+  }
+
   /** @returns {Promise<void>} */
-  async #configure() {
+  async configure() {
     this.#port = await freePort();
-    const baseUrl = `${await serve((...call) => this.#complete(...call))}/v1`;
+    const baseUrl = `${await serve((...call) => this.complete(...call))}/v1`;
     const models = [{ id: "model", name: "model" }];
     const fleet = { baseUrl, apiKey: "made-up", api: "openai-completions", models };
     const auth = { mode: "token", token: this.#token };
-    this.host.write(`${this.host.home}/.openclaw/openclaw.json`, JSON.stringify({
+    this.host.write(`${this.host.home}/.openclaw/openclaw.json`, JSON.stringify(this.adjust({
       agents: { defaults: { model: { primary: "fleet/model" } } },
       channels: this.#channels,
       discovery: { mdns: { mode: "off" } },
@@ -105,15 +112,16 @@ export class Gateway {
       session: { dmScope: "per-channel-peer" },
       tools: { profile: "minimal" },
       update: { checkOnStart: false },
-    }));
+    })));
   }
 
   /** @returns {Promise<void>} Ends when the gateway passes the host's probe. */
   async start() {
-    if (!this.#port) await this.#configure();
+    if (!this.#port) await this.configure();
     const program = `${this.host.installation}/node_modules/openclaw/openclaw.mjs`;
     await this.host.start([program, "gateway", "run"], {
       ...this.whatsapp?.environment(),
+      ...this.environment,
       OPENCLAW_SUPERVISOR_MODE: "external",
       OPENCLAW_NO_RESPAWN: "1",
       OPENCLAW_NO_AUTO_UPDATE: "1",

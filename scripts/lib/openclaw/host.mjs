@@ -88,6 +88,9 @@ export class Host extends EventEmitter {
       PATH: `${this.installation}:/usr/bin:/bin`,
       FLEET_URL: await this.#url,
       FLEET_CRASHES: "0",
+      // The runtime's definition has the same settings for memory.
+      MALLOC_ARENA_MAX: "2",
+      NODE_OPTIONS: "--max-semi-space-size=2",
       GATEWAY_TUNING: process.env.GATEWAY_TUNING ?? fs.readFileSync(`${tuning}/fitting`, "utf8"),
       ...environment,
     };
