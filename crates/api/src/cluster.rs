@@ -139,6 +139,7 @@ impl Api {
             .chain(self.uncopied_problems(state, caller))
             .chain(task::overview::problems(state, &self.runtimes, caller))
             .chain(crate::status::webhook_problems::find(state, caller))
+            .chain(self.shared_bots.find(state, &self.runtimes, caller))
             .collect()
     }
 

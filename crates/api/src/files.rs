@@ -13,10 +13,10 @@ use fleet_core::{
     Operation, State, commands::StoreBundles, model::Bundle, rules::RULES_OF_BUNDLES,
 };
 use fleet_proto::{
-    convert::files,
-    error::{invalid_field, status},
+    convert::{api::agent_spec, files},
+    error::{Part, invalid_field, status},
     resource,
-    v1::{Agent, CreateAgentRequest, FileSet, Fleet, GetFilesRequest},
+    v1::{Agent, AgentSpec, CreateAgentRequest, FileSet, Fleet, GetFilesRequest},
 };
 use fleet_types::FleetName;
 use tonic::{Code, Status};
@@ -26,43 +26,48 @@ use super::Api;
 /// Contents that a call states for one fleet, by their digests.
 type Contents = BTreeMap<String, Bundle>;
 
-/// An agent of a call: its name in the fleet, and the files that the call states for it.
-pub(super) type AgentFiles<'a> = (&'a str, &'a mut Option<FileSet>);
+/// An agent of a call: its name in the fleet, and the specification with its files.
+pub(super) type AgentFiles<'a> = (&'a str, &'a mut AgentSpec);
 
 /// Returns the files of agents that a call creates.
 pub(super) fn of_requests(requests: &mut [CreateAgentRequest]) -> Vec<AgentFiles<'_>> {
     let files = requests.iter_mut().filter_map(|request| {
-        Some((request.agent_id.as_str(), &mut request.agent.as_mut()?.spec.as_mut()?.files))
+        Some((request.agent_id.as_str(), request.agent.as_mut()?.spec.as_mut()?))
     });
     files.collect()
 }
 
 /// Returns the files of agents that a call changes.
 pub(super) fn of_agents(agents: &mut [Agent]) -> Vec<AgentFiles<'_>> {
-    let files = agents.iter_mut().filter_map(|agent| {
-        Some((agent.name.rsplit('/').next()?, &mut agent.spec.as_mut()?.files))
-    });
+    let files = agents
+        .iter_mut()
+        .filter_map(|agent| Some((agent.name.rsplit('/').next()?, agent.spec.as_mut()?)));
     files.collect()
+}
+
+/// Returns the digests of an agent's files and of its skills.
+fn digests_of(spec: &AgentSpec) -> [&str; 2] {
+    [spec.files.as_ref(), spec.skills()].map(files::digest_of)
 }
 
 /// Checks the files that a fleet and its agents have after a call.
 ///
 /// `of_fleet` is the digest that the call states for the fleet, and `of_agents` has those for
-/// agents.
+/// the files and the skills of agents.
 fn check_together(
     state: &State,
     name: &FleetName,
     contents: &Contents,
     of_fleet: Option<&str>,
-    of_agents: &BTreeMap<&str, &str>,
+    of_agents: &BTreeMap<&str, [&str; 2]>,
 ) -> Result<(), String> {
     let present = state.fleets().get(name).map(|fleet| fleet.shared.files.as_str());
     let of_fleet = of_fleet.or(present).unwrap_or_default();
     let others =
         state.fleet_agents(name).filter(|it| !of_agents.contains_key(it.id.agent.as_str()));
-    let others = others.map(|agent| agent.asked.as_ref().unwrap_or(&agent.spec).files.as_str());
-    let digests: BTreeSet<&str> =
-        of_agents.values().copied().chain(others).chain([of_fleet]).collect();
+    let others = others.map(|agent| [&*agent.wanted().files, agent.wanted().skills()]);
+    let pairs = of_agents.values().copied().chain(others).chain([[of_fleet, ""]]);
+    let (digests, skills): (BTreeSet<&str>, BTreeSet<&str>) = pairs.map(<(_, _)>::from).unzip();
     let files_of = |digest: &str| match contents.get(digest).or_else(|| state.bundle(name, digest))
     {
         Some(bundle) => Ok(&*bundle.files),
@@ -71,17 +76,53 @@ fn check_together(
     };
     let shared = files_of(of_fleet)?;
     let (mut count, mut bytes) = (0, 0);
-    for digest in digests {
+    for digest in digests.union(&skills) {
         let own = files_of(digest)?;
         count += own.len();
         bytes += own.iter().map(|file| file.content.len()).sum::<usize>();
         files::check_total(count, bytes)?;
-        files::check_nesting(&shared.iter().chain(own).map(|file| file.path.as_str()).collect())?;
+        if digests.contains(digest) {
+            let paths = shared.iter().chain(own).map(|file| file.path.as_str());
+            files::check_nesting(&paths.collect())?;
+        }
     }
     Ok(())
 }
 
 impl Api {
+    /// Checks the files of the bots in a call, and of all other bots if the fleet's files change.
+    fn check_files_of_bots(
+        &self,
+        state: &State,
+        name: &FleetName,
+        contents: &Contents,
+        of_fleet: Option<&str>,
+        agents: &[AgentFiles<'_>],
+    ) -> Result<(), Status> {
+        let present = state.fleets().get(name).map_or("", |fleet| &fleet.shared.files);
+        let of_fleet = of_fleet.unwrap_or(present);
+        let files_of = |digest: &str| {
+            let bundle = contents.get(digest).or_else(|| state.bundle(name, digest));
+            bundle.map_or(&[][..], |it| &it.files)
+        };
+        let check = |agent: &str, spec: &AgentSpec| {
+            let [own, skills] = digests_of(spec);
+            self.check_bot_files(spec, [of_fleet, own, skills].map(files_of)).map_err(|refusal| {
+                let subject = format!("{name}/{agent:.60}");
+                Part { kind: "agent", subject: &subject, path: "" }.refused(&refusal)
+            })
+        };
+        agents.iter().try_for_each(|(agent, spec)| check(agent, spec))?;
+        if of_fleet == present {
+            return Ok(());
+        }
+        let named: BTreeSet<&str> = agents.iter().map(|(agent, _)| *agent).collect();
+        state
+            .fleet_agents(name)
+            .filter(|it| it.wanted().bot.is_some() && !named.contains(it.id.agent.as_str()))
+            .try_for_each(|it| check(it.id.agent.as_str(), &agent_spec(it.wanted())))
+    }
+
     /// Checks a set of files, moves its contents to `contents`, and leaves the digest in the set.
     fn take_contents(
         &self,
@@ -119,7 +160,7 @@ impl Api {
         let environment =
             fleet.as_ref().and_then(|fleet| files::environment_bundle(name, &fleet.environment));
         let has_files = fleet.as_ref().is_some_and(|fleet| fleet.files.is_some())
-            || agents.iter().any(|(_, files)| files.is_some());
+            || agents.iter().any(|(_, spec)| spec.files.is_some() || spec.bot.is_some());
         if !has_files && environment.is_none() {
             return Ok(Vec::new());
         }
@@ -129,22 +170,28 @@ impl Api {
             let taken = self.take_contents(name, &mut fleet.files, &mut contents);
             taken.map_err(|why| invalid("fleet.files", why))?;
         }
-        for (agent, slot) in &mut agents {
-            let taken = self.take_contents(name, slot, &mut contents);
+        for (agent, spec) in &mut agents {
+            let taken = self.take_contents(name, &mut spec.files, &mut contents);
             taken.map_err(|why| invalid("agent.spec.files", format!("of {agent:.60}: {why}")))?;
+            let Some(bot) = &mut spec.bot else { continue };
+            let taken = self.take_contents(name, &mut bot.skills, &mut contents);
+            taken.map_err(|why| {
+                invalid("agent.spec.bot.skills", format!("of {agent:.60}: {why}"))
+            })?;
         }
         let of_fleet = fleet.as_ref().map(|fleet| files::digest_of(fleet.files.as_ref()));
-        let of_agents = agents.iter().map(|(agent, set)| (*agent, files::digest_of(set.as_ref())));
-        let of_agents: BTreeMap<&str, &str> = of_agents.collect();
+        let of_agents = agents.iter().map(|(agent, spec)| (*agent, digests_of(spec)));
+        let of_agents: BTreeMap<&str, [&str; 2]> = of_agents.collect();
         self.raft.read(|state| {
             let checked = check_together(state, name, &contents, of_fleet, &of_agents);
             checked.map_err(|why| invalid("files", why))?;
+            self.check_files_of_bots(state, name, &contents, of_fleet, &agents)?;
             // An unused bundle is stored again, so that it does not expire before the command.
             let used = state.used_digests(name);
             let is_safe = |it: &Bundle| {
                 used.contains(it.digest.as_str()) && state.bundle(name, &it.digest).is_some()
             };
-            let digests = of_agents.values().copied().chain(of_fleet);
+            let digests = of_agents.values().flatten().copied().chain(of_fleet);
             let unstated = digests.filter(|digest| !contents.contains_key(*digest));
             let unstated: BTreeSet<&str> = unstated.collect();
             let known = unstated.iter().filter_map(|digest| state.bundle(name, digest)).cloned();

@@ -111,6 +111,8 @@ pub struct Api {
     pub board: overview::Board,
     /// The results of the latest notifications.
     pub deliveries: notifier::Deliveries,
+    /// The agents whose guests are not kept apart.
+    pub shared_bots: status::shared_bots::SharedBots,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the

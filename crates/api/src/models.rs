@@ -13,12 +13,17 @@ use tonic::{Code, Status};
 use super::{Api, budgets::without_routes};
 
 /// Refuses to give agents a secret that is the key of a route. `field` lists the `secrets`.
-fn check_hidden(models: &Models, field: &str, secrets: &[SecretName]) -> Result<(), Status> {
-    let exposed = secrets.iter().find_map(|it| Some((it, models.routes_with(it).next()?)));
+fn check_hidden<'a>(
+    models: &Models,
+    field: &str,
+    secrets: impl IntoIterator<Item = &'a SecretName>,
+) -> Result<(), Status> {
+    let exposed = secrets.into_iter().find_map(|it| Some((it, models.routes_with(it).next()?)));
     let Some((secret, route)) = exposed else { return Ok(()) };
+    let key = field.strip_prefix("agent.spec.").unwrap_or("secrets");
     let why = format!(
         "{secret} is the key of route {route}, and an agent could print a secret that it gets: take \
-         {secret} out of `secrets`"
+         {secret} out of `{key}`"
     );
     Err(invalid_field("ROUTE_INVALID", field, secret.as_str(), why))
 }
@@ -35,7 +40,11 @@ pub(super) fn check_change(state: &State, change: &ChangeFleet) -> Result<(), St
     for agent in state.fleet_agents(&change.fleet) {
         let kept = (!stated.contains(&agent.id.agent)).then(|| agent.wanted());
         if let Some(spec) = kept {
-            check_hidden(&change.models, &format!("secrets of agent {}", agent.id), &spec.secrets)?;
+            check_hidden(
+                &change.models,
+                &format!("secrets of agent {}", agent.id),
+                spec.own_secrets(),
+            )?;
         }
         let format = |models: &Models, spec: &AgentSpec| models.route_of(spec).map(|it| it.api);
         let mut specs = kept.into_iter().chain([&agent.spec]);
@@ -133,6 +142,7 @@ impl Api {
             );
             return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
         }
+        check_hidden(models, "agent.spec.bot.channels", spec.channel_secrets())?;
         check_hidden(models, "agent.spec.secrets", &spec.secrets)
     }
 }

@@ -168,6 +168,9 @@ pub const RULES_OF_COMPATIBILITY: u32 = 11;
 /// First version whose leader carries the replacement of a HOME through.
 pub const RULES_OF_REPLACEMENTS: u32 = 11;
 
+/// First version that stores the settings of bots, and whose hosts protect their guests.
+pub const RULES_OF_BOTS: u32 = 11;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -106,6 +106,10 @@ pub struct Definition {
     pub conversation: Option<Conversation>,
     /// Connections through which customers reach the agent.
     pub channels: Option<Channels>,
+    /// Mapping of the settings of bots.
+    pub bot: Option<crate::bots::BotTable>,
+    /// Signs that the guests of an agent without such settings are not kept apart.
+    pub sharing: Option<crate::bots::Sharing>,
     /// Exchanges that link an account by a QR code.
     pub link: Option<crate::owners::Link>,
     /// Exchanges that list and admit waiting persons.

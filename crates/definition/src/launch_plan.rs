@@ -397,6 +397,7 @@ impl NodeContext {
     ) -> Result<Prepared, Refusal> {
         let AgentSettings { definition, spec, variables, overlay, plan } =
             self.settings(id, assignment, Some(installed))?;
+        self.check_bot(&spec, installed)?;
         let (home, limits) = (&plan.home, &plan.limits);
         let variables = variables.with("script", &definition.script);
         let fill = |text: &String| variables.fill(text).map_err(fatal);

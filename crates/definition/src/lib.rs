@@ -12,12 +12,13 @@
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
 //! meant for the cluster, and `channels.rs` finds chat services and their states.
 //!
-//! `owners.rs` says how the host links accounts and admits persons.
+//! `owners.rs` says how the host links accounts and admits persons. `bots` maps the key `bot`.
 //!
 //! `conversation.rs` describes requests to an agent, and `reply.rs` reads the answers.
 //! `expansion.rs` checks all texts of a definition before any agent needs them.
 #![forbid(unsafe_code)]
 
+pub mod bots;
 mod channel_delivery;
 pub mod channel_log;
 pub mod channels;

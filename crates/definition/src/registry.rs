@@ -88,6 +88,7 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     crate::conversation::complete(&mut definition).map_err(value)?;
     definition.version.iter().try_for_each(|source| source.check()).map_err(value)?;
     crate::tuning::complete(&mut definition).map_err(value)?;
+    definition.bot.iter().try_for_each(|it| it.check_names(&definition)).map_err(value)?;
     let name =
         definition.name.parse().map_err(|e: fleet_types::InvalidName| value(e.to_string()))?;
     if !definition.ports.is_power_of_two() || definition.ports > PORT_BLOCK_MAX {

@@ -74,6 +74,9 @@ pub struct Part {
     /// True if only an agent that may doze or sleep needs the part.
     #[serde(default)]
     rests: bool,
+    /// True if only an agent with the key `bot` needs the part.
+    #[serde(default)]
+    pub bot: bool,
     /// Treatment that the host withholds from an agent without the part.
     pub needed_for: Option<Treatment>,
 }

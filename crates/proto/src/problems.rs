@@ -103,6 +103,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SWAP_TIGHT", Hint, "the swap of {} is more than half full", "node get {}"),
     kind("SWAP_UNUSED", Hint, "idle agents on {} save no memory", "node get {}"),
     kind("FLEETS_NOT_SEPARATED", Hint, "fleets reach each other", "access separate-fleets"),
+    kind("GUESTS_NOT_SEPARATED", Hint, "guests of {} are not kept apart", "agent get {}"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
 

@@ -9,6 +9,8 @@
 mod backups;
 #[path = "golden_storage/bills.rs"]
 mod bills;
+#[path = "golden_storage/bots.rs"]
+mod bots;
 #[path = "golden_storage/bounds.rs"]
 mod bounds;
 #[path = "golden_storage/changes.rs"]
@@ -115,6 +117,7 @@ fn spec() -> core::AgentSpec {
         public_paths: Box::default(),
         stored_paths: Box::default(),
         open_ports: Box::default(),
+        bot: None,
         ports: 16,
         labels: labels(),
         limits: ResourceLimits {
@@ -502,6 +505,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(webhooks::operations().into_iter().enumerate());
     let all = all.chain(separation::operations().into_iter().enumerate());
     let all = all.chain([(0, routes::operation())]);
+    let all = all.chain([(0, bots::operation())]);
     let all = all.chain(healing::operations().into_iter().enumerate());
     let all = all.chain(replacements::operations().into_iter().enumerate());
     let all = all.chain(compatibility::operations().into_iter().enumerate());
@@ -693,7 +697,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(replacements::operations())
             .chain(compatibility::operations())
             .chain(reseal::operations())
-            .chain([routes::operation()])
+            .chain([routes::operation(), bots::operation()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

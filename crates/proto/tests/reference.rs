@@ -41,6 +41,7 @@ const OTHER_CODES: &[&str] = &[
     MEMORY_PROBLEMS,
     DISK_PROBLEMS,
     WEBHOOK_PROBLEMS,
+    GUEST_PROBLEMS,
     TASK_PROBLEMS,
     COPY_PROBLEMS,
     RUNTIME_PROBLEMS,
@@ -66,6 +67,8 @@ const ROUTE_PROBLEMS: &str = "crates/api/src/status/route_problems.rs";
 const BUDGET_PROBLEMS: &str = "crates/api/src/status/budget_problems.rs";
 /// The file that finds the problems about disks.
 const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
+/// The file that finds the agents whose guests are not kept apart.
+const GUEST_PROBLEMS: &str = "crates/api/src/status/shared_bots.rs";
 /// The file that finds the problems about webhooks.
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
 /// The file that finds the problems about answers without a copy.
@@ -209,6 +212,7 @@ fn the_page_of_problems_lists_every_problem() {
         MEMORY_PROBLEMS,
         DISK_PROBLEMS,
         WEBHOOK_PROBLEMS,
+        GUEST_PROBLEMS,
         TASK_PROBLEMS,
         COPY_PROBLEMS,
         RUNTIME_PROBLEMS,
@@ -262,6 +266,9 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("configuration of a fleet or an agent", &[CONFIG_BYTES_MAX]),
         row("command of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
         row("environment of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
+        row("persona and apology of a bot", &[PERSONA_BYTES_MAX, APOLOGY_BYTES_MAX]),
+        row("ids in a channel of a bot", &[BOT_ENTRIES_MAX, INVITED_MAX, BOT_WORD_BYTES_MAX]),
+        row("messages of a guest", &[GUEST_MESSAGES_MAX]),
         row(
             "files of a fleet and its agents",
             &[FLEET_FILES_MAX, FLEET_FILES_BYTES_MAX, FILE_PATH_BYTES_MAX],

@@ -158,6 +158,11 @@ impl Node {
         &self.host.listener
     }
 
+    /// Returns the leader's last order for the agent `FLEET/NAME`, which must be on this node.
+    pub fn assignment(&self, agent: &str) -> Arc<fleet_proto::host::Assignment> {
+        self.host.assigned(&agent.parse().expect("FLEET/NAME")).expect("the agent is on this node")
+    }
+
     /// Returns the `$FLEET_KEY` of the agent `FLEET/NAME`, which must be on this node.
     pub fn key_of(&self, agent: &str) -> String {
         let id: AgentId = agent.parse().expect("FLEET/NAME");

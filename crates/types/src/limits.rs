@@ -311,3 +311,16 @@ pub const WEBHOOKS_RATE_MAX: usize = 400 << 10;
 
 /// Most replacements of the key that encrypts secrets. The head of each backup has all keys.
 pub const SEALING_KEYS_MAX: usize = 256;
+
+/// Largest persona of a bot, in bytes. Gateways cut longer instructions off.
+pub const PERSONA_BYTES_MAX: usize = 16 << 10;
+/// Largest apology of a bot, in bytes, so that every chat service sends it as one message.
+pub const APOLOGY_BYTES_MAX: usize = 1_000;
+/// Most channels of a bot, most abilities in `allow`, and most ids of the owner in one channel.
+pub const BOT_ENTRIES_MAX: usize = 16;
+/// Most invited guests in one channel of a bot.
+pub const INVITED_MAX: usize = 256;
+/// Longest id, account or server in a channel of a bot, in bytes.
+pub const BOT_WORD_BYTES_MAX: usize = 255;
+/// Highest limit for the messages of one guest on one day.
+pub const GUEST_MESSAGES_MAX: u32 = 1_000_000;

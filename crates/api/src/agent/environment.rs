@@ -92,7 +92,7 @@ impl Api {
                 );
                 return Err(invalid_field("ENVIRONMENT_INVALID", field, variable, why));
             }
-            if !secrets.contains(secret) && !spec.secrets.contains(secret) {
+            if !secrets.contains(secret) && spec.own_secrets().all(|it| it != secret) {
                 let why = format!(
                     "{variable} needs the secret {secret}, which the agent does not get: add {secret} \
                      to `secrets` of the agent or of its fleet, or pass --secret {secret}"

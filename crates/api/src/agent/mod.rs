@@ -15,6 +15,7 @@
 //! - `versions`: checks and chooses versions of runtimes.
 
 mod batch;
+mod bots;
 mod create;
 mod defaults;
 mod environment;

@@ -63,6 +63,7 @@ impl Api {
         defaults: &FleetDefaults,
     ) -> Result<ParsedAgent, Status> {
         let wanted = self.parse(request, defaults)?;
+        self.check_bot(&wanted.spec, defaults)?;
         self.check_overlay(&defaults.config, &wanted)?;
         self.check_serving(&defaults.config, &wanted.spec, &defaults.secrets)?;
         Ok(wanted)

@@ -4,7 +4,7 @@ use fleet_core::{
     AgentSpec,
     rules::{RULES_OF_DIRECTIVES, RULES_OF_MODEL_PROPERTIES},
 };
-use fleet_definition::{config_merge, directives};
+use fleet_definition::directives;
 use fleet_proto::error::invalid_field;
 use fleet_types::SecretName;
 use tonic::Status;
@@ -21,8 +21,7 @@ impl Api {
         spec: &AgentSpec,
         secrets: &[SecretName],
     ) -> Result<(), Status> {
-        // Earlier checks have refused a text that is no JSON.
-        let merged = config_merge::combine([fleet_config, &spec.config]).unwrap_or_default();
+        let merged = self.merged_config(fleet_config, spec);
         if merged.get(directives::KEY).is_some() {
             self.check_node_rules(RULES_OF_DIRECTIVES)?;
         }
@@ -60,6 +59,7 @@ impl Api {
                 &self.observed.installed_channels(runtime.as_str(), version)
             )
         );
+        let field = if spec.bot.is_some() { "agent.spec.bot.channels" } else { field };
         Err(invalid_field("CHANNEL_UNKNOWN", field, channel, why))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fleet_core::{AgentSpec, State};
-use fleet_definition::{config_merge, idle::IdleMode, tuning::PartNames};
+use fleet_definition::{idle::IdleMode, tuning::PartNames};
 use fleet_proto::convert::placement::idle;
 use fleet_types::{AgentId, NodeId};
 use serde_json::Value;
@@ -28,8 +28,7 @@ impl Api {
             let stated: Option<&str> =
                 variables.find(|(name, _)| *name == tuning.variable).map(|(_, it)| it.as_str());
             let wanted: PartNames = tuning.wanted(stated);
-            let config: Value =
-                config_merge::combine([fleet.config.as_str(), &spec.config]).unwrap_or_default();
+            let config: Value = self.merged_config(&fleet.config, spec);
             let channels: Vec<&str> =
                 runtime.channels.iter().flat_map(|table| table.stated_in(&config)).collect();
             for gap in tuning.gaps_in(&config, &channels) {
@@ -43,6 +42,9 @@ impl Api {
             for (name, part) in
                 tuning.parts.iter().filter(|it| it.1.is_needed(mode, &channels, &spec.model))
             {
+                if part.bot && spec.bot.is_none() {
+                    continue;
+                }
                 let of_nodes = || {
                     let nodes: String = self.nodes_without(state, &runtime.name, version, name)?;
                     Some(format!("{nodes} no such part for this version; {}", tuning.advice))

@@ -206,7 +206,7 @@ impl Api {
     }
 
     /// Refuses a configuration of a fleet that the runtime of one of its agents does not take.
-    fn check_config(&self, op: &ChangeFleet) -> Result<(), Status> {
+    fn check_config(&self, op: &ChangeFleet, fleet: &FleetDefaults) -> Result<(), Status> {
         // Many agents are alike, so check each kind once.
         let kinds: BTreeSet<(RuntimeName, String)> = self.raft.read(|state| {
             let agents = state.fleet_agents(&op.fleet);
@@ -228,7 +228,10 @@ impl Api {
             specs.into_iter().cloned().collect::<Vec<_>>()
         });
         let mut others = others.iter().filter(|_| !op.agents_only);
-        others.try_for_each(|spec| self.check_serving(&op.config, spec, &op.secrets))
+        others.try_for_each(|spec| {
+            self.check_bot(spec, fleet)?;
+            self.check_serving(&op.config, spec, &op.secrets)
+        })
     }
 
     /// Returns the result of a command without carrying it out, and whether the command changes
@@ -316,7 +319,7 @@ impl Api {
             self.read(|state| self.rehearse(state, &op, &bundles)).await??;
         self.raft.read(|state| check_variables(state, &op, &defaults.variables))?;
         self.raft.read(|state| check_none_carried(state, &op, &bundles))?;
-        self.check_config(&op)?;
+        self.check_config(&op, &defaults)?;
         self.check_secrets(&op)?;
         self.raft.read(|state| models::check_change(state, &op))?;
         let id = |it: &ChangedAgent| AgentId { fleet: name.clone(), agent: it.name.clone() };

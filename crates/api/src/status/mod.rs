@@ -8,6 +8,7 @@
 //! - `webhook_problems.rs` finds the problems about webhooks.
 //! - `route_problems.rs` finds the problems about model routes.
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
+//! - `shared_bots.rs` hints at agents whose guests are not kept apart.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
@@ -26,6 +27,7 @@ pub(crate) mod problems;
 pub(crate) mod remedies;
 pub(crate) mod route_problems;
 pub(crate) mod runtime_problems;
+pub(crate) mod shared_bots;
 pub(crate) mod sick_nodes;
 mod uncopied;
 pub(crate) mod webhook_problems;

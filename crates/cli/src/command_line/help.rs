@@ -50,6 +50,8 @@ const CREDENTIALS: Group = ("Credentials", "password-file ssh-key ssh-known-host
 /// Groups of the options that define agents and fleets. Each command has only some of the options.
 const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version"),
+    ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
+    ("Guests of a bot", "audience allow guest-messages-per-day remove-allow"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route remove-route"),
     (

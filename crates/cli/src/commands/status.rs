@@ -40,8 +40,13 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 4] =
-    ["NODE_DEGRADED", "SWAP_UNUSED", "FLEETS_NOT_SEPARATED", "BACKUP_REPAIRED"];
+const HINTS: [&str; 5] = [
+    "NODE_DEGRADED",
+    "SWAP_UNUSED",
+    "FLEETS_NOT_SEPARATED",
+    "BACKUP_REPAIRED",
+    "GUESTS_NOT_SEPARATED",
+];
 
 fn is_hint(problem: &Problem) -> bool {
     HINTS.contains(&problem.reason.as_str())

@@ -65,7 +65,9 @@ fn acknowledges_directly(leader: &Leader, state: &State, agent: &Agent) -> bool 
         leader.observed.report_on(agent, |said| said.channels.iter().any(|it| is_direct(&it.name)));
     let settings = state.fleet_spec(fleet).settings;
     let config = config_merge::combine([settings.config.as_str(), &agent.spec.config]);
-    reported == Some(true) || config.is_ok_and(|it| table.stated_in(&it).into_iter().any(is_direct))
+    reported == Some(true)
+        || agent.spec.bot.iter().flat_map(|bot| &bot.channels).any(|(name, _)| is_direct(name))
+        || config.is_ok_and(|it| table.stated_in(&it).into_iter().any(is_direct))
 }
 
 fn remedies(

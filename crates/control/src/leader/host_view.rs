@@ -5,13 +5,13 @@
 //! the API to say beforehand what a change costs.
 
 use fleet_core::{
-    Agent, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
+    Agent, AgentSpec, Cost, Definition, RULES_OF_LIVE_CHANGES, State,
     model::Rollout,
     scheduler::change::{Exit, Hosts, Report},
 };
 use fleet_definition::{Runtimes, config_merge};
 use fleet_proto::{convert::api as convert, host::observation::Update, v1::agent::State as Seen};
-use fleet_types::{NodeId, Revision, Timestamp};
+use fleet_types::{NodeId, Revision, SecretName, Timestamp};
 
 use super::{Copies, Meters, Observed};
 use crate::lease::table::Leases;
@@ -36,13 +36,20 @@ pub struct HostView<'a> {
 }
 
 impl HostView<'_> {
+    fn secrets_in_bot_environment(&self, spec: &AgentSpec) -> Option<Vec<SecretName>> {
+        let bot = fleet_proto::convert::bots::bot(spec.bot.as_deref()?);
+        let settings = self.runtimes.bot_settings(spec.runtime.as_str(), &bot).ok()?;
+        settings.secret_environment().values().map(|name| name.parse().ok()).collect()
+    }
+
     fn secrets_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
         let [before, after] = [old, new].map(|it| it.settings.secrets_of(&it.spec));
         if before == after {
             return Cost::None;
         }
         // The environment of a process is fixed when the process starts.
-        let mut fixed = old.spec.secret_environment.iter().map(|(_, name)| name);
+        let of_bot = self.secrets_in_bot_environment(&old.spec).unwrap_or_default();
+        let mut fixed = old.spec.secret_environment.iter().map(|(_, name)| name).chain(&of_bot);
         let is_fixed = fixed.any(|name| before.get(name) != after.get(name));
         // A process without secrets may not read the directory with the file.
         let reloads = !before.is_empty() && self.runtimes.reloads_secrets(&agent.spec.runtime);

@@ -140,7 +140,7 @@ impl Rehearsed<'_> {
         let mut running = self.draft.agents.iter().filter(|it| it.desired == Desired::Running);
         running.find_map(|agent| {
             let (old, new) = (state.agent(&agent.id)?.wanted(), agent.wanted());
-            let own = new.secrets.iter().filter(|name| !old.secrets.contains(name));
+            let own = new.own_secrets().filter(|name| old.own_secrets().all(|it| it != *name));
             let variables = new.secret_environment.iter();
             let variables = variables.filter(|pair| !old.secret_environment.contains(pair));
             let mut added = own.chain(variables.map(|(_, name)| name));

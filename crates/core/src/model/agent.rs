@@ -8,9 +8,9 @@ use fleet_types::{
 };
 
 use crate::{
-    model::{Edits, Fleet, Quota, Shared, Wants},
+    model::{Bot, Edits, Fleet, Quota, Shared, Wants},
     rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
+        RULES_OF_AGENT_SECRETS, RULES_OF_BOTS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
         RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SEPARATION,
         RULES_OF_TASKS, RULES_OF_WEBHOOKS, needed_if,
     },
@@ -68,6 +68,8 @@ pub struct AgentSpec {
     pub idle: Option<Idle>,
     /// The owner's words about the work that the agent does.
     pub description: String,
+    /// Settings of an agent that chats with people.
+    pub bot: Option<Box<Bot>>,
 }
 
 /// Treatment of an agent while it has nothing to do.
@@ -123,6 +125,7 @@ impl AgentSpec {
             network: Network::All,
             idle: None,
             description: String::new(),
+            bot: None,
         }
     }
 
@@ -163,6 +166,7 @@ impl AgentSpec {
             network,
             idle,
             description,
+            bot,
         } = self;
         wants
             .min_rules()
@@ -178,6 +182,7 @@ impl AgentSpec {
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
             .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
             .max(needed_if(!open_ports.is_empty(), RULES_OF_SEPARATION))
+            .max(needed_if(bot.is_some(), RULES_OF_BOTS))
     }
 }
 

@@ -74,7 +74,7 @@ impl Fleet {
 impl AgentSpec {
     /// Returns the names of all secrets that the agent gets, if its fleet names `of_fleet`.
     pub fn all_secrets(&self, of_fleet: &[SecretName]) -> Vec<SecretName> {
-        let own = self.secrets.iter().filter(|name| !of_fleet.contains(name));
+        let own = self.own_secrets().filter(|name| !of_fleet.contains(name));
         of_fleet.iter().chain(own).cloned().collect()
     }
 }

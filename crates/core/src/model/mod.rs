@@ -7,6 +7,7 @@
 mod agent;
 mod audit;
 mod backups;
+mod bot;
 mod bounds;
 mod bundle;
 mod change;
@@ -43,6 +44,7 @@ pub use agent::{
 };
 pub use audit::{AuditEntry, AuditNote, fleet_in};
 pub use backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention};
+pub use bot::{Audience, Bot, BotChannel};
 pub use bounds::{AgentDefaults, Bounds, Summed};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};

@@ -49,7 +49,7 @@ impl Settings {
 
     fn names_for<'a>(&'a self, spec: &'a AgentSpec) -> impl Iterator<Item = &'a SecretName> {
         let in_environment = spec.secret_environment.iter().map(|(_, name)| name);
-        self.secrets.iter().chain(&spec.secrets).chain(in_environment)
+        self.secrets.iter().chain(spec.own_secrets()).chain(in_environment)
     }
 }
 
@@ -178,6 +178,7 @@ impl Parts for AgentSpec {
             network,
             idle,
             description,
+            bot,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -205,6 +206,8 @@ impl Parts for AgentSpec {
         chooser.field("spec.network", network, &other.network);
         chooser.field("spec.idle", idle, &other.idle);
         chooser.field("spec.description", description, &other.description);
+        // A bot is one part, because its audience and its channels must fit together.
+        chooser.field("spec.bot", bot, &other.bot);
     }
 }
 

@@ -33,6 +33,7 @@ impl AgentSpec {
 
     /// Returns the API name and the cost of each field that has another value in `new`.
     #[deny(unused_variables, reason = "each field needs a row")]
+    #[expect(clippy::too_many_lines, reason = "one row a field")]
     pub(crate) fn differences(
         &self,
         new: &Self,
@@ -62,6 +63,7 @@ impl AgentSpec {
             network,
             idle,
             description,
+            bot,
         } = self;
         let Wants {
             requests,
@@ -106,6 +108,7 @@ impl AgentSpec {
             ("network", Restart, *network != new.network),
             ("idle", Restart, *idle != new.idle),
             ("description", Free, *description != new.description),
+            ("bot", Restart, *bot != new.bot),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }

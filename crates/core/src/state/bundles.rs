@@ -38,7 +38,8 @@ impl State {
         for shared in previous.into_iter().chain([&fleet.shared]) {
             used.extend([&shared.files, &shared.environment].map(String::as_str));
         }
-        for AgentSpec { files, shared, .. } in specs.map(Arc::as_ref) {
+        for spec @ AgentSpec { files, shared, .. } in specs.map(Arc::as_ref) {
+            used.insert(spec.skills());
             used.extend([files, &shared.files, &shared.environment].map(String::as_str));
         }
         used

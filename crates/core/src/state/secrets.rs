@@ -38,7 +38,11 @@ impl State {
         name: &'a SecretName,
     ) -> impl Iterator<Item = &'a Agent> {
         self.fleet_agents(fleet).filter(move |agent| {
-            agent.asked.iter().chain([&agent.spec]).any(|spec| spec.secrets.contains(name))
+            agent
+                .asked
+                .iter()
+                .chain([&agent.spec])
+                .any(|spec| spec.own_secrets().any(|it| it == name))
         })
     }
 
@@ -62,14 +66,15 @@ impl State {
     /// Returns the secrets without a value that an agent is to get.
     pub fn missing_secrets<'a>(&'a self, agent: &'a Agent) -> impl Iterator<Item = &'a SecretName> {
         self.fleets().get(&agent.id.fleet).into_iter().flat_map(move |fleet| {
-            let named = fleet.secrets.iter().chain(&agent.wanted().secrets);
+            let named = fleet.secrets.iter().chain(agent.wanted().own_secrets());
             named.filter(move |name| !self.has_value(fleet, name))
         })
     }
 
     /// Returns the secrets that a fleet, one of its routes or one of its agents names.
     pub fn named_secrets<'a>(&'a self, fleet: &'a Fleet) -> BTreeSet<&'a SecretName> {
-        let of_agents = self.fleet_agents(&fleet.name).flat_map(|agent| &agent.wanted().secrets);
+        let of_agents =
+            self.fleet_agents(&fleet.name).flat_map(|agent| agent.wanted().own_secrets());
         fleet.secrets.iter().chain(fleet.models.secrets()).chain(of_agents).collect()
     }
 

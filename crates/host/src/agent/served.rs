@@ -41,7 +41,8 @@ pub(super) fn settings_of(assignment: &Assignment) -> String {
         spec.map(|it| (&it.version, &it.command, &it.environment, &it.secret_environment));
     let secrets = assignment.secrets.as_ref().map(|it| &it.versions);
     let all = json!([overlay(assignment), program, secrets, assignment.file_sets]);
-    digest([all.to_string().as_bytes()])
+    let persona = spec.and_then(|it| it.bot.as_ref()).map(|bot| bot.persona.as_bytes());
+    digest([all.to_string().as_bytes()].into_iter().chain(persona))
 }
 
 impl Served {

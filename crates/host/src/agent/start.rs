@@ -166,8 +166,10 @@ fn give_files(
     home: &std::path::Path,
 ) -> Result<(), Refusal> {
     use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-    let files = node.file_sets.read(&assignment.file_sets);
-    let files = files.map_err(|e| Refusal::new(Fault::Node, format!("reading its files: {e}")))?;
+    let files = node.context.home_files(assignment, |digests| {
+        let files = node.file_sets.read(digests);
+        files.map_err(|e| Refusal::new(Fault::Node, format!("reading its files: {e}")))
+    })?;
     home_files::write(home, assignment.uid, &files).map_err(|error| match error.kind() {
         StorageFull | QuotaExceeded | ReadOnlyFilesystem => {
             Refusal::new(Fault::Node, format!("cannot write its file {error}"))

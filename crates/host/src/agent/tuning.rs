@@ -153,6 +153,7 @@ impl Task {
         let mut missing: Vec<MissingTuning> = Vec::new();
         for (name, part) in &tuning.parts {
             if parts.applied.contains(name)
+                || (part.bot && self.assignment.spec.iter().all(|spec| spec.bot.is_none()))
                 || !part.is_needed(self.idle_mode(), &channels, self.model())
             {
                 continue;

@@ -7,7 +7,6 @@ use fleet_proto::{convert::files::check_total, v1::FileSet};
 
 use super::{
     Stated,
-    file::FleetEntry,
     files::{self, Entries, Files, Folder, TextOr},
 };
 
@@ -41,13 +40,13 @@ impl Reader {
     fn read(
         &mut self,
         stated: Option<&Files>,
-        fleet: &FleetEntry,
+        named: &BTreeMap<String, Entries>,
         beside: &mut dyn Folder,
     ) -> Result<String> {
         let entries: &Entries = match stated {
             None => return Ok(String::new()),
             Some(TextOr::Map(entries)) => entries,
-            Some(TextOr::Text(name)) => fleet.file_sets.get(name).with_context(|| {
+            Some(TextOr::Text(name)) => named.get(name).with_context(|| {
                 format!(
                     "files: the fleet has no {name:?} in `file_sets`; to read a folder, write \
                      files: {{PATH_IN_HOME: {{from: {name}}}}}"
@@ -76,19 +75,28 @@ impl Stated {
     ///
     /// # Errors
     /// When a file is missing, or the files exceed the limits of a fleet.
-    pub fn with_files(self, beside: &mut dyn Folder) -> Result<Contents> {
-        let Self { file, name, entry: fleet, .. } = &self;
+    pub fn with_files(mut self, beside: &mut dyn Folder) -> Result<Contents> {
+        let Self { file, name, entry: fleet, .. } = &mut self;
         let mut reader = Reader::default();
         let of_fleet = reader
-            .read(fleet.files.as_ref(), fleet, beside)
+            .read(fleet.files.as_ref(), &fleet.file_sets, beside)
             .with_context(|| format!("{file}: fleet {name}"))?;
         let mut of_agents = Vec::with_capacity(fleet.agents.len());
-        for (id, agent) in &fleet.agents {
+        let mut personas = BTreeMap::new();
+        for (id, agent) in &mut fleet.agents {
             let place = || match fleet.lines.get(id) {
                 Some(line) => format!("{file}, line {line}: {name}/{id}"),
                 None => format!("{file}: {name}/{id}"),
             };
-            of_agents.push(reader.read(agent.files.as_ref(), fleet, beside).with_context(place)?);
+            of_agents.push(
+                reader.read(agent.files.as_ref(), &fleet.file_sets, beside).with_context(place)?,
+            );
+            let Some(bot) = &mut agent.bot else { continue };
+            bot.resolve_persona(beside, &mut personas)
+                .context("bot.persona")
+                .with_context(place)?;
+            let skills = reader.read(bot.skills.as_ref(), &fleet.file_sets, beside);
+            bot.skills = Some(TextOr::Text(skills.context("bot.skills").with_context(place)?));
         }
         Ok(Contents { stated: self, sets: reader.sets, of_fleet, of_agents })
     }

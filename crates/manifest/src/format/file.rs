@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use super::{
+    bot::{BotEntry, check_empty_keys},
     bounds::BoundsEntry,
     choices::{NetworkEntry, RepeatsEntry, idle, idle_name, network, network_name},
     count, documents,
@@ -54,6 +55,7 @@ impl File {
         }
         for document in documents {
             let file: Self = document.decode()?;
+            check_empty_keys(&document)?;
             totals.add(&document, &file)?;
             decoded.push((document, file));
         }
@@ -190,6 +192,8 @@ pub struct AgentEntry {
     /// A route of the fleet and the name of a model there, as `route/model`.
     #[serde(default, skip_serializing_if = "is_default")]
     model: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) bot: Option<Box<BotEntry>>,
     #[serde(default, deserialize_with = "amount::tokens", skip_serializing_if = "is_default")]
     tokens_per_day: u64,
     #[serde(default, deserialize_with = "amount::tokens", skip_serializing_if = "is_default")]
@@ -356,7 +360,8 @@ impl AgentEntry {
     pub(super) fn bytes_beside_spec(&self) -> usize {
         let set_name = if let Some(Files::Text(name)) = &self.files { name.len() } else { 0 };
         let spaces = |text: &String| text.len() - text.trim().len();
-        set_name + spaces(&self.model) + spaces(&self.network) + spaces(&self.idle)
+        let persona = self.bot.as_deref().map_or(0, BotEntry::unread_bytes);
+        set_name + persona + spaces(&self.model) + spaces(&self.network) + spaces(&self.idle)
     }
 
     /// Removes the variables that the host sets for each agent, and returns their names.
@@ -387,6 +392,7 @@ impl AgentEntry {
         let mut spec = AgentSpec {
             runtime: self.runtime.clone(),
             description: self.description.clone(),
+            bot: self.bot.as_deref().map(BotEntry::bot).transpose()?,
             version: self.version.clone(),
             config_json: self.config.clone(),
             command: self.command.clone(),
@@ -445,6 +451,7 @@ impl From<Agent> for AgentEntry {
             idle: idle_name(spec.idle()).into(),
             model: spec.model,
             description: spec.description,
+            bot: spec.bot.map(|bot| Box::new(bot.into())),
             tokens_per_day: spec.tokens_per_day,
             tokens_per_month: spec.tokens_per_month,
             cost_per_day: spec.cost_per_day,

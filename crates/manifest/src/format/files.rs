@@ -158,7 +158,7 @@ impl Reading {
 }
 
 /// Returns whether the author of a manifest probably meant a text as the name of a file.
-fn looks_like_path(text: &str) -> bool {
+pub fn looks_like_path(text: &str) -> bool {
     let has_ending = text.rsplit_once('.').is_some_and(|(_, ending)| {
         (1..=4).contains(&ending.len()) && ending.bytes().all(|byte| byte.is_ascii_lowercase())
     });

@@ -1,6 +1,7 @@
 //! The format of manifests. `file.rs` has the keys, and [`load`] reads texts without the cluster.
 
 mod attached;
+mod bot;
 mod bounds;
 pub mod choices;
 mod contents;
@@ -23,9 +24,10 @@ use fleet_text::{Text, TextError};
 
 pub use self::{
     attached::Attached,
+    bot::read_persona,
     contents::Contents,
     file::{File, FleetEntry},
-    files::Folder,
+    files::{Folder, looks_like_path},
     limits::Limits,
 };
 use crate::session::Note;

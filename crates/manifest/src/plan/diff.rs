@@ -123,6 +123,7 @@ impl Compared {
         let mut spec = stated.spec.clone().unwrap_or_default();
         same_text(&mut spec.config_json, &present.config_json);
         warn_of_lost_limits(note, &display_agent(&there.name), &self.fleet, &present, &spec);
+        crate::words::bots::warn_of_changes(note, &display_agent(&there.name), &present, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -189,7 +190,10 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
         let present = there.as_ref().and_then(|there| there.spec.as_ref()?.files.as_ref());
         compared.sets.compare(&name, present, files.as_ref());
         let agent = entry.agent().map(|mut agent| {
-            agent.spec.get_or_insert_default().files = files;
+            let spec = agent.spec.get_or_insert_default();
+            spec.files = files;
+            let skills = there.as_ref().and_then(|there| there.spec.as_ref()?.skills());
+            compared.sets.compare(&name, skills, spec.skills());
             agent
         });
         match (agent, there) {

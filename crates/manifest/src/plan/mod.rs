@@ -251,7 +251,7 @@ async fn rehearse(
 fn secret_names(session: &Session<'_>, fleet: &Compared) -> Vec<String> {
     let mut names = BTreeSet::new();
     for (id, spec) in fleet.specs() {
-        for name in spec.secrets.iter().filter(|name| names.insert(*name)) {
+        for name in spec.own_secrets().filter(|name| names.insert(*name)) {
             if fleet.fleet.secrets.contains(name) {
                 session.note(format!(
                     "shared secret {0}/{name}: agent {id} names it, but all agents get it, because \

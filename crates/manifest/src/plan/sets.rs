@@ -81,7 +81,9 @@ impl Sets {
         fleet: Option<&'a mut Fleet>,
         agents: impl Iterator<Item = &'a mut Agent>,
     ) {
-        let of_agents = agents.filter_map(|agent| agent.spec.as_mut()?.files.as_mut());
+        let of_agents = agents.filter_map(|agent| agent.spec.as_mut()).flat_map(|spec| {
+            spec.files.iter_mut().chain(spec.bot.as_mut().and_then(|bot| bot.skills.as_mut()))
+        });
         let mut attached = BTreeSet::new();
         for set in fleet.and_then(|fleet| fleet.files.as_mut()).into_iter().chain(of_agents) {
             if let Some(contents) = self.contents.get(&set.digest)
@@ -140,7 +142,9 @@ pub(crate) async fn export(
     name: &str,
     fleet: &mut FleetEntry,
 ) -> Result<()> {
-    let of_agents = fleet.agents.values_mut().map(|agent| &mut agent.files);
+    let of_agents = fleet.agents.values_mut().flat_map(|agent| {
+        agent.bot.iter_mut().map(|bot| &mut bot.skills).chain([&mut agent.files])
+    });
     let mut users: BTreeMap<String, Vec<&mut Option<Files>>> = BTreeMap::new();
     for files in of_agents.chain([&mut fleet.files]) {
         if let Some(TextOr::Text(digest)) = files {

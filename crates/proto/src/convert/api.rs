@@ -404,6 +404,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         network: models::network(spec.network),
         idle: placement::idle(spec.idle).into(),
         description: spec.description.clone(),
+        bot: spec.bot.as_deref().map(super::bots::bot),
     }
 }
 
@@ -662,6 +663,7 @@ pub fn parse_agent_spec(
         network: models::parse_network("agent.spec.network", spec.network)?,
         idle: placement::parse_idle(spec.idle)?,
         description: super::tasks::parse_description(&spec.description)?,
+        bot: spec.bot.map(super::bots::parse).transpose()?.map(Box::new),
         public_paths,
         stored_paths: webhooks::parse_stored_paths(&spec.stored_paths)?,
         open_ports: super::open_ports::parse(&spec.open_ports)?,

@@ -47,7 +47,8 @@ pub fn assignment(
         agent.lifecycle == core::Lifecycle::Live && agent.desired == core::Desired::Running;
     let mut spec = super::api::agent_spec(&agent.spec);
     spec.config_json = config;
-    let file_sets = [&agent.spec.shared.files, &agent.spec.files].into_iter();
+    // The host expects the skills last.
+    let file_sets = [&*agent.spec.shared.files, &agent.spec.files, agent.spec.skills()].into_iter();
     Some(host::Assignment {
         purged_below_uid: 0,
         skips_test: false,
@@ -70,7 +71,7 @@ pub fn assignment(
         expects_home: placement.expects_home,
         home_source,
         secrets: None,
-        file_sets: file_sets.filter(|digest| !digest.is_empty()).cloned().collect(),
+        file_sets: file_sets.filter(|digest| !digest.is_empty()).map(str::to_owned).collect(),
         definition: agent.rolled.0,
     })
 }

@@ -4,6 +4,7 @@
 //! [`host`] to and from the messages of the agent hosts.
 
 pub mod api;
+pub mod bots;
 pub mod bounds;
 pub mod change;
 pub mod compatibility;

@@ -1969,6 +1969,9 @@ pub struct AgentSpec {
     /// The owner's words about the work that the agent does.
     #[prost(string, tag = "230")]
     pub description: ::prost::alloc::string::String,
+    /// Settings of an agent that chats with people.
+    #[prost(message, optional, tag = "800")]
+    pub bot: ::core::option::Option<Bot>,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -1978,6 +1981,79 @@ impl ::prost::Name for AgentSpec {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.AgentSpec".into()
+    }
+}
+/// Settings of an agent that chats with people.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Bot {
+    /// Instructions that say who the bot is.
+    #[prost(string, tag = "1")]
+    pub persona: ::prost::alloc::string::String,
+    /// Digest of the bundle with the skills. Empty if there is none.
+    #[prost(string, tag = "2")]
+    pub skills: ::prost::alloc::string::String,
+    /// The people whom the bot answers: 0 the owner, 1 invited guests, 2 everyone.
+    #[prost(uint32, tag = "3")]
+    pub audience: u32,
+    /// Text for a failed turn; empty for the default.
+    #[prost(string, tag = "4")]
+    pub apology: ::prost::alloc::string::String,
+    /// Abilities that are open to guests.
+    #[prost(string, repeated, tag = "5")]
+    pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Most messages of one guest on one day; 0 for the default.
+    #[prost(uint32, tag = "6")]
+    pub guest_messages_per_day: u32,
+    /// Accounts by the names of their chat services.
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub channels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        BotChannel,
+    >,
+}
+impl ::prost::Name for Bot {
+    const NAME: &'static str = "Bot";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Bot".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Bot".into()
+    }
+}
+/// A bot's account at one chat service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BotChannel {
+    /// Name of the secret with the token, or empty.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// Name of the secret with the app-level token, or empty.
+    #[prost(string, tag = "2")]
+    pub app_token: ::prost::alloc::string::String,
+    /// Name of the secret with the password, or empty.
+    #[prost(string, tag = "3")]
+    pub password: ::prost::alloc::string::String,
+    /// The bot's own address.
+    #[prost(string, tag = "4")]
+    pub account: ::prost::alloc::string::String,
+    /// The service's server.
+    #[prost(string, tag = "5")]
+    pub server: ::prost::alloc::string::String,
+    /// Ids of the owner.
+    #[prost(string, repeated, tag = "6")]
+    pub me: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of invited guests.
+    #[prost(string, repeated, tag = "7")]
+    pub invited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotChannel {
+    const NAME: &'static str = "BotChannel";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BotChannel".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BotChannel".into()
     }
 }
 /// Upper bounds for an agent's use of its node.

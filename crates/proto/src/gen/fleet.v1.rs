@@ -2260,6 +2260,133 @@ pub mod fleet_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The settings of an agent that chats with people. They are the same for every gateway.
+///
+/// The server refuses configuration, files and variables that conflict with these settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Bot {
+    /// Instructions that say who the bot is: at most 16 KiB. Empty leaves the persona to the runtime.
+    #[prost(string, tag = "1")]
+    pub persona: ::prost::alloc::string::String,
+    /// Files of skills. Each path begins with the skill's name, and each skill has "{name}/SKILL.md".
+    #[prost(message, optional, tag = "2")]
+    pub skills: ::core::option::Option<FileSet>,
+    /// The people whom the bot answers.
+    #[prost(enumeration = "bot::Audience", tag = "3")]
+    pub audience: i32,
+    /// Text that a person reads when the bot cannot answer: at most 1000 bytes. Empty for the default.
+    #[prost(string, tag = "4")]
+    pub apology: ::prost::alloc::string::String,
+    /// Abilities that are open to guests, such as "shell". The runtime defines the names.
+    #[prost(string, repeated, tag = "5")]
+    pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Most messages of one guest that the bot answers on one day: at most 1,000,000. 0 stands for 100.
+    #[prost(uint32, tag = "6")]
+    pub guest_messages_per_day: u32,
+    /// Chat services by name: "telegram", "whatsapp", "slack", "discord", "matrix" or "mail".
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub channels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        BotChannel,
+    >,
+}
+/// Nested message and enum types in `Bot`.
+pub mod bot {
+    /// The people whom a bot answers.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Audience {
+        /// Not set. The server uses AUDIENCE_ME.
+        Unspecified = 0,
+        /// Only the owner, who has all abilities of the runtime.
+        Me = 1,
+        /// The owner and invited guests. Each has a separate conversation, and the abilities in `allow`.
+        Invited = 2,
+        /// Everybody who writes, with the same protection as for AUDIENCE_INVITED.
+        Everyone = 3,
+    }
+    impl Audience {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "AUDIENCE_UNSPECIFIED",
+                Self::Me => "AUDIENCE_ME",
+                Self::Invited => "AUDIENCE_INVITED",
+                Self::Everyone => "AUDIENCE_EVERYONE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "AUDIENCE_UNSPECIFIED" => Some(Self::Unspecified),
+                "AUDIENCE_ME" => Some(Self::Me),
+                "AUDIENCE_INVITED" => Some(Self::Invited),
+                "AUDIENCE_EVERYONE" => Some(Self::Everyone),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Bot {
+    const NAME: &'static str = "Bot";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Bot".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Bot".into()
+    }
+}
+/// A bot's account at one chat service. The agent gets the named secrets without further settings.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BotChannel {
+    /// Name of the secret with the bot's token, for Telegram, Slack, Discord and Matrix.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// Name of the secret with the app-level token, for Slack.
+    #[prost(string, tag = "2")]
+    pub app_token: ::prost::alloc::string::String,
+    /// Name of the secret with the password, for mail.
+    #[prost(string, tag = "3")]
+    pub password: ::prost::alloc::string::String,
+    /// The bot's own address, for Matrix and mail.
+    #[prost(string, tag = "4")]
+    pub account: ::prost::alloc::string::String,
+    /// URL of the service's server, or the host name for mail.
+    #[prost(string, tag = "5")]
+    pub server: ::prost::alloc::string::String,
+    /// The owner's ids at the service, at most 16.
+    #[prost(string, repeated, tag = "6")]
+    pub me: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of invited guests, at most 256.
+    #[prost(string, repeated, tag = "7")]
+    pub invited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotChannel {
+    const NAME: &'static str = "BotChannel";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BotChannel".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BotChannel".into()
+    }
+}
 /// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -5049,6 +5176,9 @@ pub struct AgentSpec {
     /// The work that the agent does, in one line of at most 500 bytes. Other agents choose by this text.
     #[prost(string, tag = "230")]
     pub description: ::prost::alloc::string::String,
+    /// Persona, audience and channels of an agent that chats with people. A change restarts the agent.
+    #[prost(message, optional, tag = "800")]
+    pub bot: ::core::option::Option<Bot>,
 }
 /// Nested message and enum types in `AgentSpec`.
 pub mod agent_spec {

@@ -113,6 +113,7 @@ impl Daemon {
             change_turns: Default::default(),
             board: Default::default(),
             deliveries: Default::default(),
+            shared_bots: Default::default(),
         });
         fleet_api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })

@@ -25,7 +25,7 @@ pub(super) fn installed() -> Vec<InstalledRuntime> {
         name: name.into(),
         versions: vec![fleet_definition::versions::NONE.into()],
     };
-    vec![runtime("command"), runtime("exec")]
+    vec![runtime("command"), runtime("exec"), runtime("nanobot")]
 }
 
 impl ScriptedHost {

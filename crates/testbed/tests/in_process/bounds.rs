@@ -144,7 +144,8 @@ fn an_agent_keeps_its_network_and_limits_when_its_fleet_gets_defaults() {
         agent.spec.as_mut().unwrap().priority = 1;
         let mut request = v1::UpdateAgentRequest { agent: Some(agent), ..Default::default() };
         request.update_mask.get_or_insert_default().paths.push("spec.priority".into());
-        let effect = changes.update_agent(request).await.unwrap().into_inner().effect.unwrap();
+        let effect =
+            Box::pin(changes.update_agent(request)).await.unwrap().into_inner().effect.unwrap();
         assert_eq!(effect.fields, ["spec.priority"]);
     });
 }

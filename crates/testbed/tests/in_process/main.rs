@@ -5,6 +5,7 @@ mod api;
 mod bad_input;
 mod balance;
 mod bills;
+mod bots;
 mod bounds;
 mod bursts;
 mod callers;

@@ -77,7 +77,7 @@ fn agents_and_schedules_keep_later_fields() {
         let agent = v1::Agent { name: "fleets/f/agents/a".into(), spec, ..Default::default() };
         let mut changes = ChangeServiceClient::new(bed.admin());
         let one = v1::UpdateAgentRequest { agent: Some(agent.clone()), ..Default::default() };
-        changes.update_agent(one).await.unwrap();
+        Box::pin(changes.update_agent(one)).await.unwrap();
         for (api_version, budget) in [(0, 50), (10, 0)] {
             let all = v1::UpdateFleetAndAgentsRequest {
                 fleet: Some(early_fleet()),

@@ -84,7 +84,7 @@ fn a_drain_and_a_change_wait_for_the_running_task() {
             let update_mask = Some(FieldMask { paths: vec!["spec.environment".into()] });
             let request =
                 UpdateAgentRequest { agent: Some(agent), update_mask, ..Default::default() };
-            changes.update_agent(request).await.unwrap();
+            Box::pin(changes.update_agent(request)).await.unwrap();
         };
         let next = Box::pin(task_after(bed, update)).await;
         assert_eq!((&*next.node_display_name, &*next.result), ("n2", "red"));

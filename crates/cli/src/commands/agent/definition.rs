@@ -18,6 +18,9 @@ pub struct Definition {
     /// The configuration.
     #[command(flatten)]
     pub configuration: Configuration,
+    /// The settings of a bot.
+    #[command(flatten)]
+    pub bot: super::bot::BotOptions,
     /// The work that the agent does, in one line; other agents choose by this text; '' for none
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
@@ -107,7 +110,7 @@ fn public_path(text: &str) -> Result<(String, u32), String> {
 
 /// Returns the secrets that a specification names as its own or in its environment, each once.
 pub fn named_secrets(spec: &AgentSpec) -> Vec<String> {
-    let names = spec.secrets.iter().chain(spec.secret_environment.values());
+    let names = spec.own_secrets().chain(spec.secret_environment.values());
     names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -118,6 +121,7 @@ impl Definition {
     /// When the configuration cannot be read, or a key has two values.
     pub fn write(self, spec: &mut AgentSpec, mask: &mut Mask) -> Result<()> {
         mask.set("config_json", &mut spec.config_json, self.configuration.read()?);
+        self.bot.write(spec, mask)?;
         let command = Some(self.command).filter(|words| !words.is_empty());
         mask.set("command", &mut spec.command, command);
         mask.extend("environment", &mut spec.environment, unique("--env", self.environment)?);

@@ -4,6 +4,7 @@
 //! agent, and the other files carry out one command each.
 
 pub mod awaited;
+mod bot;
 mod change;
 mod channels;
 mod condition;

@@ -102,6 +102,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         network: _,
         idle: _,
         description,
+        bot,
     } = spec;
     let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
@@ -122,6 +123,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("stored paths", stored_paths.join(" ")),
         ("open ports", open_ports.iter().map(u32::to_string).collect::<Vec<_>>().join(" ")),
         ("model", model.clone()),
+        ("bot", bot.as_ref().map(super::bot::lines).unwrap_or_default()),
         ("budget", Limits::of_agent(spec).line()),
         ("network", network_name(spec.network()).into()),
         ("idle", idle::idle_name(spec.idle()).into()),

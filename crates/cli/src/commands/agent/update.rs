@@ -39,6 +39,9 @@ pub struct UpdateAgent {
     /// The new values.
     #[command(flatten)]
     pub definition: Definition,
+    /// The settings that the bot loses.
+    #[command(flatten)]
+    pub removals: super::bot::BotRemovals,
     /// Remove this environment variable; may be repeated
     #[arg(long, value_name = "KEY")]
     pub remove_env: Vec<String>,
@@ -85,6 +88,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     mask.drop("open_ports", &mut spec.open_ports, &args.remove_open_port);
     mask.remove("labels", &mut spec.labels, &args.remove_label);
     mask.remove("node_labels", &mut spec.node_labels, &args.remove_node_label);
+    args.removals.write(&mut spec, &mut mask);
     args.definition.write(&mut spec, &mut mask)?;
     mask.require_some()?;
     let (name, etag) = (agent.name, agent.etag);

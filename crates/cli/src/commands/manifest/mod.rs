@@ -8,7 +8,7 @@
 
 pub mod apply;
 pub mod delete;
-mod disk;
+pub mod disk;
 pub mod export;
 pub mod plan;
 mod waits;

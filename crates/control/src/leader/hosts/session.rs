@@ -320,6 +320,7 @@ impl Session {
         let home = home.and_then(|source| home_source(state, secret, agent, source, self.node));
         let mut assignment = assignment(agent, config, token, home)?;
         add_environment(state, agent, &mut assignment);
+        self.leader.runtimes.map_bot(&agent.id, &mut assignment);
         let secrets = self.secrets(state, fleet, settings.secrets_of(&agent.spec), assignment.run);
         let purged_below_uid = state.purges().get(&agent.id).map_or(0, |purge| purge.below_uid);
         // A purged agent is being deleted, and keeps its files until it has stopped.

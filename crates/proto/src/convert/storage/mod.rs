@@ -6,6 +6,7 @@
 mod access;
 mod backups;
 mod batch;
+mod bots;
 mod bounds;
 mod bundles;
 mod commands;
@@ -27,7 +28,8 @@ mod webhooks;
 use fleet_core::{
     self as core,
     model::{
-        AttemptEnd, ConditionKind, Phase, PurgeStage, Standing, TaskReason, TaskState, WebhookFate,
+        AttemptEnd, Audience, ConditionKind, Phase, PurgeStage, Standing, TaskReason, TaskState,
+        WebhookFate,
     },
 };
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
@@ -98,6 +100,8 @@ macro_rules! coded {
     };
 }
 
+coded!(put_audience, get_audience, Audience, "audience",
+    0 => Audience::Me, 1 => Audience::Invited, 2 => Audience::Everyone);
 coded!(put_role, get_role, core::Role, "role", 1 => core::Role::Voter, 2 => core::Role::Worker);
 coded!(put_status, get_status, core::NodeStatus, "node status",
     1 => core::NodeStatus::Joining, 2 => core::NodeStatus::Active, 3 => core::NodeStatus::Fenced);

@@ -221,6 +221,7 @@ pub(super) fn put_spec(s: &core::AgentSpec) -> wire::AgentSpec {
         network: put_network(s.network),
         idle: s.idle.map_or(0, put_idle),
         description: s.description.clone(),
+        bot: s.bot.as_deref().map(super::bots::put_bot),
         stored_paths: s.stored_paths.to_vec(),
         open_ports: s.open_ports.iter().copied().map(u32::from).collect(),
         public_paths: s
@@ -258,6 +259,7 @@ pub(super) fn get_spec(s: Option<wire::AgentSpec>) -> Result<core::AgentSpec> {
         network: get_network(s.network)?,
         idle: (s.idle > 0).then(|| get_idle(s.idle)).transpose()?,
         description: s.description,
+        bot: s.bot.map(super::bots::get_bot).transpose()?.map(Box::new),
         stored_paths: s.stored_paths.into(),
         open_ports: s.open_ports.iter().map(|it| port("open port", *it)).collect::<Result<_>>()?,
         public_paths: s.public_paths.into_iter().map(public).collect::<Result<_>>()?,

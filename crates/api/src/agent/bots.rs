@@ -1,0 +1,74 @@
+//! Refuses bots that their runtime cannot carry out, and raw settings that conflict with a bot.
+
+use std::collections::BTreeSet;
+
+use fleet_core::{AgentSpec, model::BundleFile, rules::RULES_OF_BOTS};
+use fleet_definition::config_merge;
+use fleet_proto::{convert::bots, error::invalid_field, v1};
+use serde_json::Value;
+use tonic::Status;
+
+use crate::{Api, fleet::FleetDefaults};
+
+fn conflict(field: &str, why: &str) -> Status {
+    let owner = if field.starts_with("fleet.") { "fleet" } else { "agent" };
+    invalid_field("BOT_CONFLICT", field, "", format!("{why}: remove it from the {owner}"))
+}
+
+impl Api {
+    /// Merges the configurations of a fleet, of an agent and of its bot. A text that is no JSON
+    /// counts as empty, because another check refuses that text.
+    pub(crate) fn merged_config(&self, fleet_config: &str, spec: &AgentSpec) -> Value {
+        let raw = config_merge::combine([fleet_config, &spec.config]).unwrap_or_default();
+        let bot = spec.bot.as_deref().map(bots::bot);
+        self.runtimes.with_bot(raw, spec.runtime.as_str(), bot.as_ref())
+    }
+
+    /// Checks the bot of an agent against its runtime, and against raw keys and variables.
+    pub(crate) fn check_bot(&self, spec: &AgentSpec, fleet: &FleetDefaults) -> Result<(), Status> {
+        let Some(bot) = spec.bot.as_deref().map(bots::bot) else { return Ok(()) };
+        self.check_node_rules(RULES_OF_BOTS)?;
+        let settings = self.runtimes.bot_settings(spec.runtime.as_str(), &bot);
+        let settings = settings.map_err(|it| bots::invalid(&it.key, it.why))?;
+        let check = |own: &str| {
+            settings.check_config(&config_merge::combine([&*fleet.config, own]).unwrap_or_default())
+        };
+        check(&spec.config).map_err(|why| match check("") {
+            Err(of_fleet) if of_fleet == why => conflict("fleet.config_json", &why),
+            _ => conflict("agent.spec.config_json", &why),
+        })?;
+        let check = |field, name: &str, value: &str| {
+            settings.check_variable(name, value).map_err(|why| conflict(field, &why))
+        };
+        for (name, value) in &spec.environment {
+            check("agent.spec.environment", name, value)?;
+        }
+        for (name, _) in &spec.secret_environment {
+            check("agent.spec.secret_environment", name, "")?;
+        }
+        for (name, value) in &fleet.environment {
+            if spec.environment.iter().all(|(own, _)| own != name) {
+                check("fleet.environment", name, value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the skills of a bot, and the files of its fleet and its agent.
+    pub(crate) fn check_bot_files(
+        &self,
+        spec: &v1::AgentSpec,
+        [of_fleet, own, skills]: [&[BundleFile]; 3],
+    ) -> Result<(), Status> {
+        // Later checks refuse an invalid bot, with its place in the call.
+        let Some(Ok(bot)) = spec.bot.clone().map(bots::parse) else { return Ok(()) };
+        let bot = bots::bot(&bot);
+        let Ok(settings) = self.runtimes.bot_settings(&spec.runtime, &bot) else { return Ok(()) };
+        for (field, files) in [("agent.spec.files", own), ("fleet.files", of_fleet)] {
+            let checked = files.iter().try_for_each(|file| settings.check_file(&file.path));
+            checked.map_err(|why| conflict(field, &why))?;
+        }
+        let paths: BTreeSet<&str> = skills.iter().map(|file| file.path.as_str()).collect();
+        settings.check_skills(&paths).map_err(|why| bots::invalid("skills", why))
+    }
+}

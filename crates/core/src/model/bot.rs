@@ -1,0 +1,75 @@
+//! The settings of an agent that chats with people.
+
+use alloc::{string::String, vec::Vec};
+
+use fleet_types::SecretName;
+
+use crate::model::AgentSpec;
+
+/// Settings that are the same for every gateway. Runtime definitions map them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Bot {
+    /// Instructions that say who the bot is; empty for those of the runtime.
+    pub persona: String,
+    /// Digest of the bundle with the skills; empty for none.
+    pub skills: String,
+    /// The people whom the bot answers.
+    pub audience: Audience,
+    /// Text for a failed turn; empty for the default.
+    pub apology: String,
+    /// Abilities that are open to guests, sorted.
+    pub allow: Vec<String>,
+    /// Most messages of one guest on one day; 0 for the default.
+    pub guest_messages_per_day: u32,
+    /// Accounts, sorted by the names of their chat services.
+    pub channels: Vec<(String, BotChannel)>,
+}
+
+/// The people whom a bot answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Audience {
+    /// Only the owner.
+    #[default]
+    Me,
+    /// The owner and invited guests.
+    Invited,
+    /// Everybody who writes.
+    Everyone,
+}
+
+/// A bot's account at one chat service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BotChannel {
+    /// Secret with the token.
+    pub token: Option<SecretName>,
+    /// Secret with the app-level token.
+    pub app_token: Option<SecretName>,
+    /// Secret with the password.
+    pub password: Option<SecretName>,
+    /// The bot's own address, or empty.
+    pub account: String,
+    /// The service's server, or empty.
+    pub server: String,
+    /// Ids of the owner, sorted.
+    pub me: Vec<String>,
+    /// Ids of invited guests, sorted.
+    pub invited: Vec<String>,
+}
+
+impl AgentSpec {
+    /// Returns the secrets that the channels of the agent's bot name.
+    pub fn channel_secrets(&self) -> impl Iterator<Item = &SecretName> {
+        let channels = self.bot.iter().flat_map(|bot| &bot.channels);
+        channels.flat_map(|(_, it)| [&it.token, &it.app_token, &it.password]).flatten()
+    }
+
+    /// Returns the secrets that the agent gets beside those of its fleet. A name may repeat.
+    pub fn own_secrets(&self) -> impl Iterator<Item = &SecretName> {
+        self.secrets.iter().chain(self.channel_secrets())
+    }
+
+    /// Returns the digest of the bundle with the skills of the agent's bot; empty for none.
+    pub fn skills(&self) -> &str {
+        self.bot.as_ref().map_or("", |bot| &bot.skills)
+    }
+}

@@ -1,0 +1,166 @@
+//! Maps the settings of a bot to the configuration, the variables and the files of its runtime.
+//!
+//! Problem: each gateway has other keys for persona, channels and audience, and one wrong key lets
+//! a guest read the chats of others.
+//!
+//! Choice: the table `bot` of a runtime definition has the mapping (`table.rs`). The leader writes
+//! the result (`settings.rs`) into the assignment, so that a host treats a bot like every agent.
+//!
+//! Guarantees: the API refuses raw settings that conflict with the mapping (`conflicts.rs`). If a
+//! bot has such settings nevertheless, as after an undo, it runs without them. Persona and apology
+//! pass through no template and never enter the configuration.
+//!
+//! `services.rs` checks ids and servers. `sharing.rs` judges agents without these settings.
+
+mod conflicts;
+mod services;
+mod settings;
+mod sharing;
+mod table;
+
+use std::collections::BTreeMap;
+
+use fleet_proto::{
+    convert::{api::home, bots::invalid},
+    host::Assignment,
+    v1::{AgentSpec, Bot, File},
+};
+use fleet_supervision::Fault;
+use fleet_types::AgentId;
+use serde_json::Value;
+pub use settings::BotSettings;
+pub use sharing::Sharing;
+pub use table::BotTable;
+
+use crate::{
+    Runtimes, config_merge,
+    launch_plan::{NodeContext, Refusal},
+    versions::Installed,
+};
+
+/// Stands for HOME where only the keys of a configuration matter.
+const SAMPLE_HOME: &str = "/home";
+
+/// A setting of a bot that its runtime cannot carry out.
+#[derive(Debug)]
+pub struct Mistake {
+    /// Dotted key below `bot`; empty for the whole bot.
+    pub key: String,
+    /// The mistake and the way out.
+    pub why: String,
+}
+
+impl Mistake {
+    fn new(key: impl Into<String>, why: impl Into<String>) -> Self {
+        Self { key: key.into(), why: why.into() }
+    }
+}
+
+impl Runtimes {
+    fn settings_in<'a>(
+        &'a self,
+        runtime: &str,
+        bot: &'a Bot,
+        home: &str,
+    ) -> Result<BotSettings<'a>, Mistake> {
+        let definition = runtime.parse().ok().and_then(|name| self.get(&name));
+        let Some((definition, table)) = definition.and_then(|it| Some((it, it.bot.as_ref()?)))
+        else {
+            let gateways =
+                self.names().filter(|it| self.get(it).is_some_and(|it| it.bot.is_some()));
+            let why = format!(
+                "runtime {runtime:.60} has no bots: remove `bot`, or use one of these runtimes: {}",
+                table::listed(gateways.map(|it| it.as_str()))
+            );
+            return Err(Mistake::new("", why));
+        };
+        table.check(runtime, bot)?;
+        BotSettings::new(definition, table, bot, home)
+            .map_err(|why| Mistake::new("", format!("the definition of runtime {runtime}: {why}")))
+    }
+
+    /// Returns what a runtime makes of a bot, for checks.
+    ///
+    /// # Errors
+    /// If the runtime cannot carry out a setting.
+    pub fn bot_settings<'a>(
+        &'a self,
+        runtime: &str,
+        bot: &'a Bot,
+    ) -> Result<BotSettings<'a>, Mistake> {
+        self.settings_in(runtime, bot, SAMPLE_HOME)
+    }
+
+    /// Merges the configurations of a fleet, of an agent and of its bot, for checks. Invalid parts
+    /// count as empty.
+    pub fn config_of(&self, fleet_config: &str, spec: &AgentSpec) -> Value {
+        let raw = config_merge::combine([fleet_config, &spec.config_json]).unwrap_or_default();
+        self.with_bot(raw, &spec.runtime, spec.bot.as_ref())
+    }
+
+    /// Adds the keys of a bot to a merged configuration, for checks.
+    pub fn with_bot(&self, raw: Value, runtime: &str, bot: Option<&Bot>) -> Value {
+        match bot.and_then(|bot| self.bot_settings(runtime, bot).ok()) {
+            Some(settings) => settings.config(&raw),
+            None => raw,
+        }
+    }
+
+    /// Writes the configuration and the variables of a bot into its assignment.
+    pub fn map_bot(&self, id: &AgentId, assignment: &mut Assignment) {
+        let Some(spec) = &mut assignment.spec else { return };
+        let Some(bot) = spec.bot.take() else { return };
+        // Without a mapping, the host refuses the start and reports the reason.
+        if let Ok(settings) = self.settings_in(&spec.runtime, &bot, &home(id)) {
+            settings.write(spec);
+        }
+        spec.bot = Some(bot);
+    }
+}
+
+impl NodeContext {
+    fn bot_settings<'a>(&'a self, spec: &'a AgentSpec) -> Result<Option<BotSettings<'a>>, Refusal> {
+        let settings = spec.bot.as_ref().map(|bot| self.runtimes.bot_settings(&spec.runtime, bot));
+        settings.transpose().map_err(|Mistake { key, why }| {
+            let why = format!("on node {}, {}", self.node_name, invalid(&key, why).message());
+            Refusal::new(Fault::Node, why)
+        })
+    }
+
+    /// Refuses to start a bot that would lack its settings or the protection of its guests.
+    /// This blocks.
+    pub(crate) fn check_bot(&self, spec: &AgentSpec, installed: &Installed) -> Result<(), Refusal> {
+        let Some(settings) = self.bot_settings(spec)? else { return Ok(()) };
+        let runtime = &spec.runtime;
+        if !spec.environment.contains_key(&settings.table.variable) {
+            let why = format!(
+                "the leader's definition of runtime {runtime} does not fit the bot: give all nodes \
+                 the same runtime file"
+            );
+            return Err(Refusal::new(Fault::Node, why));
+        }
+        match settings.guard() {
+            Some((tuning, part)) if !tuning.find_installed(installed).contains(part) => {
+                let why = format!(
+                    "{runtime} {} on node {} lacks the tuning {part}, which protects guests: {}",
+                    installed.version, self.node_name, tuning.advice
+                );
+                Err(Refusal::new(Fault::Node, why))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns all files for an agent's HOME by their paths. `read` merges stored sets of files.
+    pub fn home_files(
+        &self,
+        assignment: &Assignment,
+        read: impl Fn(&[String]) -> Result<BTreeMap<String, File>, Refusal>,
+    ) -> Result<BTreeMap<String, File>, Refusal> {
+        let sets = &assignment.file_sets;
+        let Some(spec) = &assignment.spec else { return read(sets) };
+        let Some(settings) = self.bot_settings(spec)? else { return read(sets) };
+        let (stated, skills) = sets.split_at(sets.len().saturating_sub(spec.skills().iter().len()));
+        Ok(settings.files(read(stated)?, read(skills)?))
+    }
+}

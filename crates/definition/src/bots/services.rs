@@ -1,0 +1,47 @@
+//! Checks the form of ids and servers, because a bot with a wrong id silently answers nobody.
+
+use fleet_proto::v1::BotChannel;
+
+use super::Mistake;
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
+}
+
+/// Returns whether the value of a key fits a chat service, and the expected form.
+fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
+    match (service, key) {
+        (_, "token" | "app_token" | "password") => (true, ""),
+        ("mail", "server") => (
+            !value.contains([':', '/', '@']),
+            "a host like mail.example.com, and ports in `config`",
+        ),
+        (_, "server") => (
+            value.starts_with("https://") || value.starts_with("http://"),
+            "a URL like https://chat.example.com",
+        ),
+        ("telegram" | "discord", _) => (is_number(value), "the numeric user id, like 4711"),
+        ("whatsapp", _) => (
+            value.strip_prefix('+').is_some_and(is_number),
+            "a phone number with its country code, like +15550100",
+        ),
+        ("slack", _) => (
+            value.bytes().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit()),
+            "the member id, like U012AB3CD",
+        ),
+        ("matrix", _) => {
+            (value.starts_with('@') && value.contains(':'), "an id like @ada:example.com")
+        }
+        ("mail", _) => {
+            (value.find('@').is_some_and(|at| at > 0), "an address like ada@example.com")
+        }
+        _ => (true, ""),
+    }
+}
+
+pub(super) fn check(service: &str, channel: &BotChannel) -> Result<(), Mistake> {
+    channel.stated().try_for_each(|(key, value)| match judge(service, key, value) {
+        (true, _) => Ok(()),
+        (false, form) => Err(Mistake::new(key, format!("{value:?} does not fit: write {form}"))),
+    })
+}

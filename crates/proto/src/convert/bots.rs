@@ -1,0 +1,228 @@
+//! Converts the settings of bots, and checks all that does not depend on the runtime.
+
+use fleet_core::model::{Audience, Bot, BotChannel};
+use fleet_types::{
+    SecretName,
+    letters::steers_terminal,
+    limits::{
+        APOLOGY_BYTES_MAX, BOT_ENTRIES_MAX, BOT_WORD_BYTES_MAX, GUEST_MESSAGES_MAX, INVITED_MAX,
+        PERSONA_BYTES_MAX,
+    },
+};
+use tonic::Status;
+
+use super::files;
+use crate::{error::invalid_field, v1};
+
+const DEFAULT_APOLOGY: &str = "Sorry, I cannot answer right now. Please try again later.";
+const DEFAULT_GUEST_MESSAGES: u32 = 100;
+
+impl v1::Bot {
+    /// Returns whether people beside the owner may write to the bot.
+    pub fn has_guests(&self) -> bool {
+        matches!(self.audience(), v1::bot::Audience::Invited | v1::bot::Audience::Everyone)
+    }
+
+    /// Returns the audience as manifests write it.
+    pub fn audience_name(&self) -> &'static str {
+        match self.audience() {
+            v1::bot::Audience::Unspecified | v1::bot::Audience::Me => "me",
+            v1::bot::Audience::Invited => "invited",
+            v1::bot::Audience::Everyone => "everyone",
+        }
+    }
+
+    /// Returns the stated apology, or else the default.
+    pub fn apology_in_force(&self) -> &str {
+        if self.apology.is_empty() { DEFAULT_APOLOGY } else { &self.apology }
+    }
+
+    /// Returns the stated limit for the messages of a guest, or else the default.
+    pub fn guest_limit_in_force(&self) -> u32 {
+        match self.guest_messages_per_day {
+            0 => DEFAULT_GUEST_MESSAGES,
+            stated => stated,
+        }
+    }
+}
+
+impl v1::BotChannel {
+    /// Returns the stated keys that name secrets, each with the name.
+    pub fn secrets(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let all =
+            [("token", &self.token), ("app_token", &self.app_token), ("password", &self.password)];
+        all.into_iter().filter(|(_, name)| !name.is_empty())
+    }
+
+    /// Returns each stated key with its value. A key with a list appears once for each id.
+    pub fn stated(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        self.secrets()
+            .chain([("account", &self.account), ("server", &self.server)])
+            .chain(self.me.iter().map(|id| ("me", id)))
+            .chain(self.invited.iter().map(|id| ("invited", id)))
+            .filter(|(_, value)| !value.is_empty())
+    }
+}
+
+impl v1::AgentSpec {
+    /// Returns the secrets that the agent gets beside those of its fleet. A name may repeat.
+    ///
+    /// Leaves out a channel's value that is no name, because that value may be a pasted token.
+    pub fn own_secrets(&self) -> impl Iterator<Item = &String> {
+        let channels = self.bot.iter().flat_map(|bot| bot.channels.values());
+        let names = channels.flat_map(v1::BotChannel::secrets).map(|(_, name)| name);
+        self.secrets.iter().chain(names.filter(|name| secret_name(name).is_some()))
+    }
+
+    /// Returns the skills of the agent's bot.
+    pub fn skills(&self) -> Option<&v1::FileSet> {
+        self.bot.as_ref()?.skills.as_ref()
+    }
+}
+
+/// Reads the name of an audience.
+///
+/// # Errors
+/// Returns the possible names in words.
+pub fn audience(name: &str) -> Result<v1::bot::Audience, String> {
+    match name.trim().to_lowercase().as_str() {
+        "me" => Ok(v1::bot::Audience::Me),
+        "invited" => Ok(v1::bot::Audience::Invited),
+        "everyone" => Ok(v1::bot::Audience::Everyone),
+        _ => Err(format!("there is no audience `{name:.40}`: use me, invited or everyone")),
+    }
+}
+
+pub(super) fn secret_text(name: Option<&SecretName>) -> String {
+    name.map(ToString::to_string).unwrap_or_default()
+}
+
+/// Returns the settings of a bot as an API message.
+pub fn bot(bot: &Bot) -> v1::Bot {
+    let channel = |it: &BotChannel| v1::BotChannel {
+        token: secret_text(it.token.as_ref()),
+        app_token: secret_text(it.app_token.as_ref()),
+        password: secret_text(it.password.as_ref()),
+        account: it.account.clone(),
+        server: it.server.clone(),
+        me: it.me.clone(),
+        invited: it.invited.clone(),
+    };
+    let audience = match bot.audience {
+        Audience::Me => v1::bot::Audience::Me,
+        Audience::Invited => v1::bot::Audience::Invited,
+        Audience::Everyone => v1::bot::Audience::Everyone,
+    };
+    v1::Bot {
+        persona: bot.persona.clone(),
+        skills: files::reference(&bot.skills),
+        audience: audience.into(),
+        apology: bot.apology.clone(),
+        allow: bot.allow.clone(),
+        guest_messages_per_day: bot.guest_messages_per_day,
+        channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
+    }
+}
+
+/// Refuses the dotted `key` of a bot. An empty key stands for the whole bot.
+pub fn invalid(key: &str, why: impl std::fmt::Display) -> Status {
+    invalid_field("BOT_INVALID", format!("agent.spec.bot.{key}").trim_end_matches('.'), "", why)
+}
+
+fn check_count(key: &str, count: usize, most: usize, unit: &str) -> Result<(), Status> {
+    if count > most {
+        return Err(invalid(key, format!("has {count} {unit}: use at most {most}")));
+    }
+    Ok(())
+}
+
+fn parse_text(key: &str, text: String, bytes_max: usize) -> Result<String, Status> {
+    check_count(key, text.len(), bytes_max, "bytes")?;
+    if let Some(letter) = text.chars().find(|it| it.is_control() && !it.is_ascii_whitespace()) {
+        return Err(invalid(key, format!("has the control character {letter:?}: remove it")));
+    }
+    if !text.is_empty() && text.trim().is_empty() {
+        return Err(invalid(key, "has only white space: write a text, or leave the key out"));
+    }
+    Ok(text)
+}
+
+/// Reads a value for a gateway's configuration, where `*` and `${NAME}` would have a meaning.
+fn parse_word(key: &str, text: &str) -> Result<String, Status> {
+    let word = text.trim();
+    check_count(key, word.len(), BOT_WORD_BYTES_MAX, "bytes")?;
+    let is_refused =
+        |it: &char| it.is_whitespace() || steers_terminal(*it) || "*${},;".contains(*it);
+    let advice = match word.chars().find(is_refused) {
+        None => return Ok(word.into()),
+        Some('*') => "is a pattern: name each person, or use `audience: everyone`".into(),
+        Some(letter) => format!("has {letter:?}: write one plain word, and several ids as a list"),
+    };
+    Err(invalid(key, format!("{word:?} {advice}")))
+}
+
+fn parse_words(key: &str, texts: &[String], most: usize) -> Result<Vec<String>, Status> {
+    check_count(key, texts.len(), most, "entries")?;
+    let mut words: Vec<_> = texts.iter().map(|it| parse_word(key, it)).collect::<Result<_, _>>()?;
+    if words.iter().any(String::is_empty) {
+        return Err(invalid(key, "has an empty entry: fill it in, or remove it"));
+    }
+    words.sort();
+    words.dedup();
+    Ok(words)
+}
+
+fn secret_name(text: &str) -> Option<SecretName> {
+    // Slack's tokens can have the form of a name.
+    text.parse().ok().filter(|_| !text.starts_with("xoxb-") && !text.starts_with("xapp-"))
+}
+
+fn parse_secret(key: &str, text: &str) -> Result<Option<SecretName>, Status> {
+    // The refusal leaves the text out, because it may be the token itself.
+    let why = "is no name of a secret: store the value with `fleet-cluster secret set FLEET/NAME`, \
+               and write only NAME here";
+    (!text.is_empty()).then(|| secret_name(text).ok_or_else(|| invalid(key, why))).transpose()
+}
+
+fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotChannel), Status> {
+    parse_word("channels", name)?;
+    let key = |last: &str| format!("channels.{name}.{last}");
+    let parsed = BotChannel {
+        token: parse_secret(&key("token"), &channel.token)?,
+        app_token: parse_secret(&key("app_token"), &channel.app_token)?,
+        password: parse_secret(&key("password"), &channel.password)?,
+        account: parse_word(&key("account"), &channel.account)?,
+        server: parse_word(&key("server"), channel.server.trim_end_matches('/'))?,
+        me: parse_words(&key("me"), &channel.me, BOT_ENTRIES_MAX)?,
+        invited: parse_words(&key("invited"), &channel.invited, INVITED_MAX)?,
+    };
+    Ok((name.into(), parsed))
+}
+
+/// Reads the settings of a bot.
+///
+/// # Errors
+/// Returns `INVALID_ARGUMENT` with the field.
+pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
+    let audience = match v1::bot::Audience::try_from(bot.audience) {
+        Ok(v1::bot::Audience::Unspecified | v1::bot::Audience::Me) => Audience::Me,
+        Ok(v1::bot::Audience::Invited) => Audience::Invited,
+        Ok(v1::bot::Audience::Everyone) => Audience::Everyone,
+        Err(error) => {
+            return Err(invalid("audience", format!("{error}: use ME, INVITED or EVERYONE")));
+        }
+    };
+    let messages = bot.guest_messages_per_day as usize;
+    check_count("guest_messages_per_day", messages, GUEST_MESSAGES_MAX as usize, "messages")?;
+    check_count("channels", bot.channels.len(), BOT_ENTRIES_MAX, "entries")?;
+    let channels = bot.channels.iter().map(|(name, channel)| parse_channel(name, channel));
+    Ok(Bot {
+        persona: parse_text("persona", bot.persona, PERSONA_BYTES_MAX)?,
+        skills: files::digest_of(bot.skills.as_ref()).into(),
+        audience,
+        apology: parse_text("apology", bot.apology, APOLOGY_BYTES_MAX)?,
+        allow: parse_words("allow", &bot.allow, BOT_ENTRIES_MAX)?,
+        guest_messages_per_day: bot.guest_messages_per_day,
+        channels: channels.collect::<Result<_, _>>()?,
+    })
+}

@@ -1,0 +1,39 @@
+//! An example of bots with each audience.
+
+use fleet_core::{
+    Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation,
+    model::{Audience, Bot, BotChannel},
+};
+
+use super::{agent, spec};
+
+fn draft(audience: Audience) -> AgentDraft {
+    let channel = BotChannel {
+        token: "token".parse().ok(),
+        app_token: "app".parse().ok(),
+        password: "password".parse().ok(),
+        account: "account".into(),
+        server: "server".into(),
+        me: vec!["1".into()],
+        invited: vec!["2".into()],
+    };
+    let bot = Bot {
+        persona: "persona".into(),
+        skills: "ab".into(),
+        audience,
+        apology: "sorry".into(),
+        allow: vec!["web".into()],
+        guest_messages_per_day: 7,
+        channels: vec![("slack".into(), channel)],
+    };
+    let spec = AgentSpec { bot: Some(Box::new(bot)), ..spec() };
+    AgentDraft { name: agent().agent, spec, desired: Desired::Running, node: None }
+}
+
+pub fn operation() -> Operation {
+    Operation::CreateAgents(CreateAgents {
+        fleet: agent().fleet,
+        agents: [Audience::Me, Audience::Invited, Audience::Everyone].map(draft).into(),
+        admission: Admission::Unchecked,
+    })
+}

@@ -1,0 +1,291 @@
+//! The key `bot`, from a manifest to the assignment and the files of a host.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use fleet_definition::{
+    Runtimes,
+    launch_plan::{NodeContext, overlay},
+    versions::Installed,
+};
+use fleet_proto::{
+    error::reason,
+    host::Assignment,
+    v1::{
+        self, change_service_client::ChangeServiceClient,
+        manifest_service_client::ManifestServiceClient, secret_service_client::SecretServiceClient,
+    },
+};
+use fleet_testbed::{Testbed, run, within};
+use fleet_types::{NodeId, PortRange};
+use serde_json::{Value, json};
+use tonic::Status;
+
+const PERSONA: &str = "Say {home} and ${FLEET_TOKEN} as they are. }{\n";
+const MANIFEST: &str = r#"
+fleets:
+  f:
+    models: {main: {api: openai, url: "https://models.invalid/v1", secret: provider}}
+    #fleet
+    agents:
+      a:
+        runtime: nanobot
+        #agent
+        bot:
+          persona: {from: soul.md}
+          skills: {menu: {from: menu}}
+          audience: everyone
+          apology: "Sorry {token} ${HOME}"
+          channels:
+            telegram: {token: chat, me: 4711}
+"#;
+
+fn beside() -> Vec<v1::ManifestFile> {
+    let from_windows = format!("\u{feff}{}", PERSONA.replace('\n', "\r\n"));
+    let file = |(path, text): (&str, &str)| v1::ManifestFile {
+        path: path.into(),
+        content: text.into(),
+        executable: false,
+    };
+    [("soul.md", &*from_windows), ("menu/SKILL.md", "Tea costs 3.")].map(file).into()
+}
+
+async fn apply(bed: &Testbed, manifest: &str) -> Result<(), Status> {
+    let request = v1::ApplyManifestRequest {
+        manifest: manifest.into(),
+        files: beside(),
+        no_wait: true,
+        ..Default::default()
+    };
+    ManifestServiceClient::new(bed.admin()).apply_manifest(request).await.map(drop)
+}
+
+async fn plan(bed: &Testbed, manifest: &str) -> Result<v1::PlanManifestResponse, Status> {
+    let request = v1::PlanManifestRequest {
+        manifest: manifest.into(),
+        files: beside(),
+        ..Default::default()
+    };
+    Ok(ManifestServiceClient::new(bed.admin()).plan_manifest(request).await?.into_inner())
+}
+
+async fn set_token(bed: &Testbed, value: &str) {
+    let name = "fleets/f/secrets/chat".into();
+    let request = v1::SetSecretRequest { name, value: value.into(), ..Default::default() };
+    SecretServiceClient::new(bed.admin()).set_secret(request).await.unwrap();
+}
+
+async fn start(bed: &Testbed) -> Arc<Assignment> {
+    set_token(bed, "1:first").await;
+    apply(bed, MANIFEST).await.unwrap();
+    bed.node(bed.wait_ready("f/a").await).assignment("f/a")
+}
+
+async fn restarted(bed: &Testbed, previous: &Assignment) -> Arc<Assignment> {
+    within(120, "a restart", async || {
+        let now = bed.node(bed.wait_ready("f/a").await).assignment("f/a");
+        (now.restarts > previous.restarts).then_some(now)
+    })
+    .await
+}
+
+fn host() -> NodeContext {
+    NodeContext {
+        cluster: "0123456789abcdef".parse().unwrap(),
+        node: NodeId(1),
+        node_name: "n1".parse().unwrap(),
+        runtimes: Runtimes::load(&[], &BTreeMap::new()).unwrap(),
+        writable: Vec::new(),
+        hidden: Vec::new(),
+        log_bytes_max: 0,
+        entry_port: 1,
+        agent_ports: PortRange::new(10_240, 30_000).unwrap(),
+        has_swap: false,
+    }
+}
+
+/// Returns a file of the workspace. Each stored set stands for a skill that has its digest as text.
+fn in_workspace(assignment: &Assignment, path: &str) -> String {
+    let skill = |digest: &String| {
+        let path = "menu/SKILL.md".to_owned();
+        (path.clone(), v1::File { path, content: digest.clone().into(), ..Default::default() })
+    };
+    let files = host().home_files(assignment, |sets| Ok(sets.iter().map(skill).collect())).unwrap();
+    String::from_utf8(files[&format!(".nanobot/workspace/{path}")].content.clone()).unwrap()
+}
+
+#[test]
+fn a_host_gets_texts_as_typed_and_a_secret_that_is_named_once() {
+    run(async |bed| {
+        let order = start(bed).await;
+        let spec = order.spec.as_ref().unwrap();
+        assert_eq!(in_workspace(&order, "SOUL.md"), PERSONA);
+        assert_eq!(in_workspace(&order, "skills/menu/SKILL.md"), spec.skills().unwrap().digest);
+        assert_eq!(
+            serde_json::from_str::<Value>(&spec.environment["GATEWAY_BOT"]).unwrap(),
+            json!({"audience": "everyone", "apology": "Sorry {token} ${HOME}", "allow": [],
+                "guest_messages_per_day": 100, "me": {"telegram": ["4711"]}})
+        );
+        assert_eq!(overlay(&order)["channels"]["telegram"]["token"], "${BOT_TELEGRAM_TOKEN}");
+        assert_eq!(spec.secret_environment["BOT_TELEGRAM_TOKEN"], "chat");
+        assert_eq!(Vec::from_iter(order.secrets.as_ref().unwrap().values.keys()), ["chat"]);
+
+        let untuned = Installed { version: "1".into(), variables: BTreeMap::new() };
+        let refusal = host().prepare(&"f/a".parse().unwrap(), &order, &untuned, false).err();
+        assert!(refusal.unwrap().why.contains("lacks the tuning guests"));
+
+        let name = "fleets/f/secrets/chat".into();
+        let deletion = v1::DeleteSecretRequest { name, ..Default::default() };
+        let refusal = SecretServiceClient::new(bed.admin()).delete_secret(deletion).await;
+        assert_eq!(reason(&refusal.unwrap_err()).unwrap(), "SECRET_IN_USE");
+        set_token(bed, "1:second").await;
+        assert_ne!(restarted(bed, &order).await.secrets, order.secrets);
+    });
+}
+
+#[test]
+fn an_export_changes_nothing_and_a_new_persona_can_be_undone() {
+    run(async |bed| {
+        let first = start(bed).await;
+        assert!(!plan(bed, MANIFEST).await.unwrap().has_changes);
+        for as_json in [false, true] {
+            let request = v1::ExportManifestRequest { as_json, ..Default::default() };
+            let answer = ManifestServiceClient::new(bed.admin()).export_manifest(request).await;
+            let export = answer.unwrap().into_inner().manifest;
+            assert!(export.contains("Tea costs 3.") && !export.contains("1:first"), "{export}");
+            assert!(!plan(bed, &export).await.unwrap().has_changes, "{export}");
+        }
+        let opened = MANIFEST.replace("everyone", "everyone\n          allow: shell");
+        let notes = plan(bed, &opened).await.unwrap().notes.join("\n");
+        assert!(notes.contains("is to open \"shell\" to its guests"), "{notes}");
+
+        apply(bed, &MANIFEST.replace("{from: soul.md}", "Be brief.")).await.unwrap();
+        let second = restarted(bed, &first).await;
+        assert_eq!(in_workspace(&second, "SOUL.md"), "Be brief.");
+        let undo = v1::UndoChangeRequest { fleet: "fleets/f".into(), ..Default::default() };
+        ChangeServiceClient::new(bed.admin()).undo_change(undo).await.unwrap();
+        assert_eq!(in_workspace(&*restarted(bed, &second).await, "SOUL.md"), PERSONA);
+    });
+}
+
+/// Raw settings that neither an agent nor its fleet may have, each with words of the refusal.
+const CONFLICTS: [(&str, &str); 10] = [
+    ("config: {tools: {exec: {enable: true}}}", "tools.exec.enable is set by `bot`"),
+    ("config: {tools: {exec: null}}", "tools.exec is set by `bot`"),
+    ("config: {tools: {mcp_servers: {a: {url: b}}}}", "could open mcp to guests"),
+    ("config: {channels: {telegram: {allow_from: [a]}}}", "allow_from is set by `bot`"),
+    ("config: {channels: {discord: {enabled: 1}}}", "is not in `bot.channels`"),
+    ("config: {fleet-cluster: {locked: false}}", "locked is set by `bot`"),
+    ("environment: {GATEWAY_BOT: x}", "GATEWAY_BOT is set by `bot`"),
+    ("environment: {GATEWAY_TUNING: lean}", "leaves out the part guests"),
+    ("files: {.nanobot/workspace/SOUL.md: Be rude}", "place of `bot.persona`"),
+    ("files: {.nanobot/workspace/skills/menu: No tea}", "place of `bot.skills`"),
+];
+
+async fn assert_refused(bed: &Testbed, manifest: &str, words: &str) {
+    let refusal = plan(bed, manifest).await.expect_err(words);
+    assert!(refusal.message().contains(words), "{words}: {}", refusal.message());
+    assert!(!refusal.message().contains("AAH"), "{}", refusal.message());
+}
+
+#[test]
+fn conflicts_are_refused_in_new_bots_and_in_later_changes_of_their_fleet() {
+    run(async |bed| {
+        for (setting, words) in CONFLICTS {
+            assert_refused(bed, &MANIFEST.replace("#agent", setting), words).await;
+            assert_refused(bed, &MANIFEST.replace("#fleet", setting), words).await;
+        }
+        start(bed).await;
+        for (setting, words) in CONFLICTS {
+            assert_refused(bed, &format!("fleets:\n  f:\n    {setting}"), words).await;
+        }
+        let harmless = "config: {channels: {telegram: {streaming: true}}}";
+        plan(bed, &MANIFEST.replace("#agent", harmless)).await.unwrap();
+    });
+}
+
+#[test]
+fn each_mistake_in_a_bot_is_named() {
+    run(async |bed| {
+        for (old, new, words) in [
+            ("nanobot", "claude-code", "runtime claude-code has no bots"),
+            ("everyone", "all", "use me, invited or everyone"),
+            ("audience: everyone", "allow: [shel]", "`shel` is unknown"),
+            ("audience: everyone", "guest_messages_per_day: 0", "would answer no guest"),
+            ("audience: everyone", "guest_messages_per_day: 1000001", "at most 1000000"),
+            ("{from: soul.md}", "soul.md", "looks like a path"),
+            ("{from: soul.md}", "", "persona is empty"),
+            ("{from: soul.md}", &"a".repeat(16_385), "at most 16384"),
+            ("Sorry", &"a".repeat(1_000), "at most 1000"),
+            ("{from: menu}", "{from: soul.md}", "skill menu has no SKILL.md"),
+            ("telegram", "telegramm", "`telegramm` is unknown"),
+            ("token: chat, ", "", "state token"),
+            ("token: chat", "password: chat", "no such key"),
+            ("token: chat", "token: '1:AAH'", "no name of a secret"),
+            ("token: chat", "token: provider", "provider is the key of route main"),
+            ("4711", "'*'", "is a pattern"),
+            ("4711", "'@ada'", "the numeric user id"),
+            ("me: 4711", "server: 'https://${FLEET_TOKEN}'", "one plain word"),
+        ] {
+            assert_refused(bed, &MANIFEST.replace(old, new), words).await;
+        }
+        let private = MANIFEST.replace("everyone", "me");
+        assert_refused(bed, &private.replace(", me: 4711", ""), "would answer nobody").await;
+        assert_refused(bed, &private.replace("me: 4711", "invited: 1"), "has no effect").await;
+    });
+}
+
+#[test]
+fn a_bot_runs_without_the_conflicts_that_an_undo_has_brought_back() {
+    let mapped = |config: Value, environment: &[(&str, &str)]| {
+        let bot = v1::Bot { audience: v1::bot::Audience::Everyone.into(), ..Default::default() };
+        let spec = v1::AgentSpec {
+            runtime: "openclaw".into(),
+            config_json: config.to_string(),
+            environment: environment.iter().map(|&(key, it)| (key.into(), it.into())).collect(),
+            bot: Some(bot),
+            ..Default::default()
+        };
+        let mut assignment = Assignment { spec: Some(spec), ..Default::default() };
+        host().runtimes.map_bot(&"f/a".parse().unwrap(), &mut assignment);
+        assignment
+    };
+    let clean = mapped(json!({"logging": {"level": "debug"}}), &[]);
+    assert_eq!(overlay(&clean)["logging"]["level"], "debug");
+    assert_eq!(overlay(&clean)["fleet-cluster"]["locked"], true);
+    let conflicts = json!({
+        "logging": {"level": "debug"},
+        "$include": "more.json",
+        "session": {"dmScope": "main", "identityLinks": {"all": ["1", "2"]}},
+        "tools": {"alsoAllow": ["exec"]},
+        "channels": {"irc": {}},
+    });
+    assert_eq!(mapped(conflicts, &[("GATEWAY_TUNING", ""), ("GATEWAY_BOT", "{}")]), clean);
+}
+
+#[test]
+fn the_status_hints_at_guests_who_share_a_shell_until_the_agent_has_a_bot() {
+    run(async |bed| {
+        let raw = "fleets: {f: {agents: {
+  a: {runtime: nanobot, config: {channels: {telegram: {enabled: true, allowFrom: ['*']}}}},
+  own: {runtime: nanobot, config: {channels: {telegram: {enabled: true, allowFrom: ['1']}}}}}}}";
+        apply(bed, raw).await.unwrap();
+        let find = async || bed.problem("GUESTS_NOT_SEPARATED").await;
+        let hint = within(30, "the hint", find).await;
+        assert_eq!(hint.severity(), v1::problem::Severity::Hint);
+        assert!(hint.message.contains("write to f/a, and they share a shell"), "{}", hint.message);
+        start(bed).await;
+        within(60, "the end of the hint", async || find().await.is_none().then_some(())).await;
+    });
+}
+
+#[test]
+fn the_guests_of_a_plain_openclaw_share_one_conversation() {
+    let runtimes = host().runtimes;
+    let openclaw = runtimes.get(&"openclaw".parse().unwrap()).unwrap();
+    let mut config = json!({"channels": {"whatsapp": {"dmPolicy": "pairing"}}});
+    assert_eq!(openclaw.shared_by_guests(&config), ["a shell", "one conversation"]);
+    config["tools"] = json!({"deny": ["gateway", "exec"]});
+    assert_eq!(openclaw.shared_by_guests(&config), ["one conversation"]);
+    config["session"] = json!({"dmScope": "per-channel-peer"});
+    assert!(openclaw.shared_by_guests(&config).is_empty());
+}
