@@ -7,8 +7,8 @@
 //!
 //! A file imports only from files that stand before it in this list:
 //!
-//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file` and
-//!    `election_timer` need no other file.
+//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file`, `heartbeats`
+//!    and `election_timer` need no other file.
 //! 2. `type_config` names the types that openraft works with, and `codec` converts them to
 //!    messages.
 //! 3. `tail`, `store`, `integrity` and `log_store` keep votes and log entries in RocksDB.
@@ -41,6 +41,7 @@ mod config;
 mod directory;
 mod election_timer;
 mod error;
+mod heartbeats;
 mod high_water;
 mod integrity;
 mod log_store;

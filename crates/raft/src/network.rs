@@ -34,6 +34,7 @@ use tonic::{Request, Status, transport::Channel};
 use crate::{
     acknowledged::Acknowledged,
     codec::{get_log_id, get_vote, put_entry, put_log_id, put_meta, put_vote},
+    heartbeats::HeartbeatStream,
     silences::Silences,
     snapshot_file::SnapshotFile,
     type_config::{Address, Snapshot, TypeConfig, Vote},
@@ -89,6 +90,9 @@ pub(crate) struct Peer {
     removed: watch::Sender<bool>,
     spares: Spares,
     client: Result<RaftServiceClient<Channel>, Status>,
+    /// True if openraft sends only single heartbeats to this peer.
+    is_for_heartbeats: bool,
+    heartbeats: Option<HeartbeatStream>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -117,12 +121,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             removed,
             spares: self.spares.clone(),
             client,
+            is_for_heartbeats: false,
+            heartbeats: None,
         }
     }
 
     /// Leaves the spare connection to the first append, for which a new leader waits longest.
     async fn new_heartbeat_client(&mut self, target: u64, node: &Address) -> Peer {
-        Self { spares: Spares::default(), ..self.clone() }.new_client(target, node).await
+        let mut network = Self { spares: Spares::default(), ..self.clone() };
+        Peer { is_for_heartbeats: true, ..network.new_client(target, node).await }
     }
 }
 
@@ -152,8 +159,27 @@ impl Peer {
         {
             self.client = connect(&self.dial, self.target, &address);
             self.address = address;
+            self.heartbeats = None;
         }
         self.client.clone().map_err(|status| unreachable(&status))
+    }
+
+    /// Sends one heartbeat. openraft limits the time.
+    async fn send_heartbeat(&mut self, rpc: AppendEntriesRequest<TypeConfig>) -> StreamItem {
+        let client = self.client()?;
+        let heartbeat = put_append(rpc, self.target);
+        let sent = match self.heartbeats.take() {
+            Some(stream) => stream.send(heartbeat).await,
+            None => Box::pin(HeartbeatStream::open(client, heartbeat)).await,
+        };
+        let (stream, answer) = sent.map_err(|status| {
+            note_removal(&self.removed, &status);
+            unreachable(&status)
+        })?;
+        let result = get_appended(answer)?;
+        // A follower ends the stream after a refusal.
+        self.heartbeats = result.is_ok().then_some(stream);
+        Ok(result)
     }
 
     async fn request_vote(
@@ -290,12 +316,21 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     /// Sends requests without waiting for earlier answers. The answers arrive in order.
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
     ) -> Boxed<'s, Result<BoxedStream<'s, StreamItem>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        if self.is_for_heartbeats {
+            return Box::pin(async move {
+                let mut answers = Vec::new();
+                while let Some(rpc) = input.next().await {
+                    answers.push(Ok(self.send_heartbeat(rpc).await?));
+                }
+                Ok(Box::pin(stream::iter(answers)) as BoxedStream<'s, StreamItem>)
+            });
+        }
         let target = self.target;
         Box::pin(async move {
             // End the request stream when openraft drops the answers. Otherwise hyper would go on

@@ -25,7 +25,7 @@ use openraft::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{broadcast, watch},
+    sync::{Notify, broadcast, watch},
     time::Instant,
 };
 
@@ -134,8 +134,9 @@ impl Node {
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;
         thread.handle().spawn(purge::run(raft.clone(), options.log.kept));
         let asked = removal::ask_first(raft.clone(), dial_first, find_first, id.0, removed.clone());
+        let last_round = Arc::new(pacing::LastRound::default());
         let election_timer: Arc<ElectionTimer> =
-            pacing::start(thread.handle(), &raft, id.0, &options.timing, asked);
+            pacing::start(thread.handle(), &raft, id.0, &options.timing, last_round.clone(), asked);
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
@@ -146,6 +147,8 @@ impl Node {
                 silences,
                 election_timer,
                 longest_gap: std::sync::Mutex::default(),
+                gap_ended: Notify::new(),
+                last_round,
                 directory,
                 applied,
                 index,
@@ -247,7 +250,8 @@ impl Node {
     /// caller may try again.
     pub async fn linearize(&self) -> Result<(), ReadError> {
         // The leader is part of the quorum that answers this round.
-        let term = self.status().term;
+        let RaftStatus { term, voters, .. } = self.status();
+        let began = Instant::now();
         self.inner.acknowledged.answering(term);
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         // openraft sets no time limit, although a later leader may have removed the entries it
@@ -255,6 +259,10 @@ impl Node {
         match tokio::time::timeout(self.inner.patience, confirmed).await {
             Ok(Ok(_)) => {
                 self.note_quorum(term);
+                // A single voter asks nobody, so its learners have heard nothing.
+                if voters.len() > 1 {
+                    self.inner.last_round.note(began);
+                }
                 Ok(())
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
@@ -275,6 +283,9 @@ impl Node {
         let mut longest = self.inner.longest_gap.lock().expect("no holder panics");
         let gap: Duration = self.inner.answered.last_quorum(current).elapsed();
         *longest = (current, gap).max(*longest);
+        if gap > self.inner.patience {
+            self.inner.gap_ended.notify_one();
+        }
         self.inner.answered.answering(term);
         self.inner.silences.hear();
     }
@@ -294,6 +305,11 @@ impl Node {
     pub fn take_longest_gap(&self, term: u64) -> Duration {
         let mut longest = self.inner.longest_gap.lock().expect("no holder panics");
         if longest.0 == term { std::mem::take(&mut longest.1) } else { Duration::ZERO }
+    }
+
+    /// Returns when [`Node::take_longest_gap`] may exceed the timeout of a call.
+    pub async fn gap_ended(&self) {
+        self.inner.gap_ended.notified().await;
     }
 
     /// Reads the applied state. Keep `read` short, because no entry is applied meanwhile.

@@ -7,13 +7,16 @@
 //!
 //! # Choice
 //! openraft gets the long values, which then serve only as timeouts of calls. This module triggers
-//! heartbeats and pre-votes at the short intervals.
+//! heartbeats and pre-votes at the short intervals. The round of a read counts as a heartbeat.
 //!
 //! # Guarantees
 //! A voter that hears its leader supports no pre-vote, so a voter that was cut off deposes nobody.
 //! No read and no fence relies on these times, because each asks a quorum.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fleet_types::LeaseTiming;
 use openraft::{
@@ -22,7 +25,7 @@ use openraft::{
 };
 use tokio::{
     runtime::Handle,
-    time::{Interval, MissedTickBehavior, interval},
+    time::{Instant, Interval, MissedTickBehavior, interval, sleep_until},
 };
 
 use crate::{
@@ -59,11 +62,35 @@ pub(crate) async fn release_leader(raft: &Consensus, own: u64) -> Result<(), Fat
     Ok(())
 }
 
-/// Sends a heartbeat every `period` while this node leads. Ends when Raft has stopped.
-async fn send_heartbeats(raft: Consensus, period: Duration) {
-    let mut ticks: Interval = ticks(period);
-    while !leads(&raft) || raft.trigger().heartbeat().await.is_ok() {
-        ticks.tick().await;
+/// The time at which this node last sent heartbeats to all followers.
+#[derive(Default)]
+pub(crate) struct LastRound(Mutex<Option<Instant>>);
+
+impl LastRound {
+    /// Notes a round that began `at` that time or later.
+    pub(crate) fn note(&self, at: Instant) {
+        let mut last = self.0.lock().expect("no holder panics");
+        *last = Some(at).max(*last);
+    }
+
+    fn get(&self) -> Option<Instant> {
+        *self.0.lock().expect("no holder panics")
+    }
+}
+
+/// Sends a heartbeat `period` after the `last` one while this node leads. Ends when Raft has
+/// stopped.
+async fn send_heartbeats(raft: Consensus, last: Arc<LastRound>, period: Duration) {
+    let mut metrics = raft.server_metrics();
+    loop {
+        if !leads(&raft) {
+            let Ok(()) = metrics.changed().await else { return };
+        } else if let Some(at) = last.get().filter(|at| at.elapsed() < period) {
+            sleep_until(at + period).await;
+        } else {
+            last.note(Instant::now());
+            let Ok(()) = raft.trigger().heartbeat().await else { return };
+        }
     }
 }
 
@@ -96,11 +123,12 @@ pub(crate) fn start(
     raft: &Consensus,
     own: u64,
     timing: &LeaseTiming,
+    last_round: Arc<LastRound>,
     may_stand: impl Future<Output = bool> + Send + 'static,
 ) -> Arc<ElectionTimer> {
     let period = Duration::from_millis(timing.heartbeat_ms);
     let timer = Arc::new(ElectionTimer::new(timing));
-    thread.spawn(send_heartbeats(raft.clone(), period));
+    thread.spawn(send_heartbeats(raft.clone(), last_round, period));
     let raft: Consensus = raft.clone();
     let ticked: Arc<ElectionTimer> = timer.clone();
     thread.spawn(async move {

@@ -4,12 +4,12 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use fleet_types::NodeId;
 use openraft::Raft;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Notify, broadcast, watch};
 
 use crate::{
     acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
-    election_timer::ElectionTimer, silences::Silences, state_machine::StateMachine, thread::Thread,
-    type_config::TypeConfig,
+    election_timer::ElectionTimer, pacing::LastRound, silences::Silences,
+    state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -25,6 +25,9 @@ pub(crate) struct Inner {
     /// The latest term in which this node led, and the longest time without a quorum that ended
     /// in that term.
     pub(crate) longest_gap: std::sync::Mutex<(u64, Duration)>,
+    /// Signals the end of a gap that was longer than `patience`.
+    pub(crate) gap_ended: Notify,
+    pub(crate) last_round: Arc<LastRound>,
     pub(crate) silences: Arc<Silences>,
     pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) directory: Arc<Directory>,
