@@ -238,7 +238,7 @@ fn attempts_under_rules_9_write_no_newer_field() {
         let stored = state.task(task).unwrap();
         assert_eq!((stored.agent_failures, stored.not_before), (agent_failures, at));
         assert!(stored.attempt.is_some_and(|it| !it.is_probe && !it.is_unconfirmed));
-        assert_eq!(state.agents(), world.state.agents());
+        assert_eq!(**state.agents(), **world.state.agents());
         state = State::restore(state.records());
     }
     assert_eq!(state.task(task).unwrap().state, TaskState::Failed);

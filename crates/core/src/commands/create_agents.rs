@@ -80,7 +80,7 @@ fn first_settings(state: &mut State, name: &FleetName, context: Context) -> (Rev
 ///
 /// Numbered agents are mostly alike, and a specification is the largest part of an agent.
 fn share_with_neighbour(state: &State, id: &AgentId, spec: AgentSpec) -> Arc<AgentSpec> {
-    match state.agents().range::<AgentId, _>(..id).next_back() {
+    match state.agents().range(..id).next_back() {
         Some((_, neighbour)) if *neighbour.spec == spec => neighbour.spec.clone(),
         _ => Arc::new(spec),
     }

@@ -89,7 +89,7 @@ pub(crate) struct Groups<'a> {
 impl<'a> Groups<'a> {
     pub(crate) fn new(state: &'a State) -> Self {
         let mut members: BTreeMap<_, Members> = BTreeMap::new();
-        for (id, agent) in state.agents() {
+        for (id, agent) in state.agents().iter() {
             if let Some((stem, node)) = stem(id).zip(next_node(agent)) {
                 members.entry((&id.fleet, stem)).or_default().add(node);
             }

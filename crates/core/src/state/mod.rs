@@ -1,6 +1,7 @@
 //! Holds all records, and changes them so that records and index always agree.
 //!
 //! `tables.rs` lists the kinds of records, and `table.rs` notes which records have changed.
+//! `visits.rs` counts the records that readers visit.
 //! `placing.rs` decides how an agent gets and loses its placement; read it next. `quorum.rs`
 //! decides whether enough nodes vote, `quarantine.rs` which ports agents cannot have, `events.rs`
 //! what is remembered, and `home_source.rs` with which HOME an agent continues. `secrets.rs` keeps
@@ -37,6 +38,7 @@ mod tables;
 pub(crate) mod tasks;
 mod tenancies;
 pub(crate) mod usage;
+mod visits;
 mod webhooks;
 
 use alloc::{
@@ -60,7 +62,10 @@ use crate::{
     },
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
-    state::{leftovers::Leftovers, tables::Tables, tasks::TaskIndex, webhooks::WebhookSizes},
+    state::{
+        leftovers::Leftovers, table::Table, tables::Tables, tasks::TaskIndex,
+        webhooks::WebhookSizes,
+    },
 };
 
 /// The replicated state. Anyone may read it, but only commands change it.
@@ -160,7 +165,7 @@ impl State {
     }
 
     /// Returns the nodes by number.
-    pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
+    pub fn nodes(&self) -> &Table<NodeId, Node> {
         &self.tables.nodes
     }
 
@@ -170,7 +175,7 @@ impl State {
     }
 
     /// Returns the agents by name.
-    pub fn agents(&self) -> &BTreeMap<AgentId, Box<Agent>> {
+    pub fn agents(&self) -> &Table<AgentId, Box<Agent>> {
         &self.tables.agents
     }
 
@@ -214,7 +219,7 @@ impl State {
     /// Returns the agents that are placed on a node.
     pub fn placed_on(&self, node: NodeId) -> impl ExactSizeIterator<Item = &AgentId> {
         static NONE: BTreeSet<AgentId> = BTreeSet::new();
-        self.index.placed.get(&node).unwrap_or(&NONE).iter()
+        self.tables.agents.visiting(self.index.placed.get(&node).unwrap_or(&NONE).iter())
     }
 
     /// Returns the agents without a placement.

@@ -3,19 +3,28 @@
 //! A node stores only the records that an entry has changed. A table offers no way to change a
 //! record without a note, so that no change can miss the disk.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-use core::ops::Deref;
+use alloc::collections::{
+    BTreeMap, BTreeSet,
+    btree_map::{Iter, Keys, Range, Values},
+};
+use core::{
+    borrow::Borrow,
+    ops::{Deref, RangeBounds},
+};
+
+use super::visits::{Visiting, Visits};
 
 /// The records of one kind. Readers use the table like a [`BTreeMap`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Table<K, V> {
+pub struct Table<K, V> {
     rows: BTreeMap<K, V>,
     changed: BTreeSet<K>,
+    visits: Visits,
 }
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Self { rows: BTreeMap::new(), changed: BTreeSet::new() }
+        Self { rows: BTreeMap::new(), changed: BTreeSet::new(), visits: Visits::default() }
     }
 }
 
@@ -27,11 +36,52 @@ impl<K, V> Deref for Table<K, V> {
     }
 }
 
+impl<K: Ord, V> Table<K, V> {
+    /// Returns how many records readers have visited; 0 in an optimised build.
+    pub fn visits(&self) -> u64 {
+        self.visits.count()
+    }
+
+    /// Counts each of the `items` as a visit to a record.
+    pub(super) fn visiting<I>(&self, items: I) -> Visiting<'_, I> {
+        Visiting { items, visits: &self.visits }
+    }
+
+    /// Returns the record with a key.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.visits.add_one();
+        self.rows.get(key)
+    }
+
+    /// Returns all keys with their records, in order.
+    pub fn iter(&self) -> Visiting<'_, Iter<'_, K, V>> {
+        self.visiting(self.rows.iter())
+    }
+
+    /// Returns all keys in order.
+    pub fn keys(&self) -> Visiting<'_, Keys<'_, K, V>> {
+        self.visiting(self.rows.keys())
+    }
+
+    /// Returns all records in the order of their keys.
+    pub fn values(&self) -> Visiting<'_, Values<'_, K, V>> {
+        self.visiting(self.rows.values())
+    }
+
+    /// Returns the keys in a range with their records, in order.
+    pub fn range(&self, keys: impl RangeBounds<K>) -> Visiting<'_, Range<'_, K, V>> {
+        self.visiting(self.rows.range(keys))
+    }
+}
+
 impl<K: Clone + Ord, V> Table<K, V> {
     /// Returns a table of records that are stored already, and therefore count as unchanged.
     pub(super) fn restore(rows: impl IntoIterator<Item = (K, V)>) -> Self {
         // A map that is built in one step takes less time and memory.
-        Self { rows: rows.into_iter().collect(), changed: BTreeSet::new() }
+        Self { rows: rows.into_iter().collect(), ..Self::default() }
     }
 
     /// Adds or replaces a record.

@@ -126,7 +126,7 @@ impl World {
         founding::found(3).into_iter().for_each(|operation| world.commit(operation));
         let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
         world.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
-        for node in world.state.nodes().clone().into_values() {
+        for node in world.state.nodes().clone().values().cloned() {
             world.commit(founding::register(&node));
             world.machines.push(Machine {
                 id: node.id,

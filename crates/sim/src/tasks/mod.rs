@@ -103,8 +103,8 @@ impl World {
         founding::found(3).into_iter().for_each(|operation| world.commit(operation));
         let policy: MovePolicy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
         world.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
-        for node in world.state.nodes().clone().into_values() {
-            world.commit(founding::register(&node));
+        for node in world.state.nodes().clone().values() {
+            world.commit(founding::register(node));
         }
         (0..members).for_each(|number| world.add_member(number));
         world
