@@ -13,6 +13,7 @@
 pub mod machines;
 pub(crate) mod reports;
 pub(crate) mod revocations;
+mod rounds;
 pub mod service;
 pub mod table;
 

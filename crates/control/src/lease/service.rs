@@ -27,7 +27,10 @@ use fleet_runtime::clock::raw_ms;
 use fleet_types::{Epoch, LeaseTiming, NodeId, Principal};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use super::table::Leases;
+use super::{
+    rounds::{NextRound, gathering_time},
+    table::Leases,
+};
 
 /// Renews the leases of nodes.
 pub struct Service {
@@ -38,6 +41,7 @@ pub struct Service {
     identity: Identity,
     /// The last connection to the leader, for forwarding requests.
     leader: Mutex<Option<(NodeId, String, Channel)>>,
+    next_round: NextRound,
 }
 
 fn not_leader() -> Status {
@@ -53,7 +57,14 @@ impl Service {
         timing: LeaseTiming,
         identity: Identity,
     ) -> Self {
-        Self { raft, leases, timing, identity, leader: Mutex::default() }
+        Self {
+            raft,
+            leases,
+            timing,
+            identity,
+            leader: Mutex::default(),
+            next_round: NextRound::default(),
+        }
     }
 
     /// Returns once a quorum confirmed, after the call began, that this node leads.
@@ -64,7 +75,12 @@ impl Service {
         if takes_earlier_round() {
             return Ok(());
         }
-        raft.linearize().await.map_err(|_| not_leader()).inspect(|()| note_round())
+        let wait = gathering_time(raft.read(|state| state.nodes().len()), &self.timing);
+        let raft = raft.clone();
+        let round = move || Box::pin(async move { raft.linearize().await.is_ok() });
+        let is_confirmed =
+            if wait.is_zero() { round().await } else { self.next_round.join(wait, round).await };
+        is_confirmed.then(note_round).ok_or_else(not_leader)
     }
 
     /// Returns a connection to the lease listener of the leader.
