@@ -52,7 +52,7 @@ use fleet_client::Identity;
 use fleet_control::{
     auth::pki::Authority,
     data_dir::VoterSecrets,
-    leader::{Copies, Meters, Observed, links::Links},
+    leader::{Copies, Meters, Observed, driver::Driver, links::Links},
     lease::table::Leases,
     proposer::{Proposer, not_leader},
 };
@@ -107,6 +107,8 @@ pub struct Api {
     pub change_turns: change::ChangeTurns,
     /// The tokens that the hosts have counted.
     pub meters: Arc<Meters>,
+    /// Wakes and watches the leader's loops.
+    pub driver: Arc<Driver>,
     /// The latest picture of the cluster.
     pub board: overview::Board,
     /// The results of the latest notifications.
@@ -194,7 +196,7 @@ impl Api {
 
 /// Starts the tasks that watch the cluster while this node leads, or hears no leader.
 pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
-    tokio::spawn(overview::keep_current(api.clone()));
+    tokio::spawn(overview::keep_current(api.clone(), timers));
     tokio::spawn(replacement::keep_carrying(api.clone()));
     tokio::spawn(notifier::watch_majority(api.clone(), timers));
     tokio::spawn(notifier::keep_telling(api.clone(), timers));

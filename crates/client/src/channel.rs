@@ -20,6 +20,8 @@ use crate::{
 
 /// Time without traffic after which the connection is probed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for one of thousands of connections.
+const RARE_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Longest time that a probe may stay unanswered before the connection is closed.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -94,6 +96,23 @@ pub fn connect_with_small_packets(
     let address = identity.route(node, parse(address)?);
     let connector = connector(identity, node_name(&identity.cluster, node))?;
     Ok(connector.with_small_packets().into_channel(endpoint(&address, STREAM_BYTES)?))
+}
+
+/// Returns a connection like [`connect_node`] or [`connect_with_small_packets`], which costs less
+/// while it idles, and notices a dead node later.
+///
+/// # Errors
+/// When the address is malformed.
+pub fn connect_with_rare_pings(
+    identity: &Identity,
+    node: NodeId,
+    address: &str,
+    has_small_packets: bool,
+) -> Result<Channel, Status> {
+    let endpoint = endpoint(&identity.route(node, parse(address)?), STREAM_BYTES)?;
+    let usual = connector(identity, node_name(&identity.cluster, node))?;
+    let connector = if has_small_packets { usual.with_small_packets() } else { usual };
+    Ok(connector.into_channel(endpoint.http2_keep_alive_interval(RARE_KEEPALIVE_INTERVAL)))
 }
 
 /// Returns a connection to `node` for calls that carry bytes between callers and agents.

@@ -36,7 +36,7 @@ pub use calls::{call_method, is_unanswered};
 pub use certificate_errors::is_refused_by_clock;
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
-    connect_with_small_packets,
+    connect_with_rare_pings, connect_with_small_packets,
 };
 pub use context::{Context, ContextError};
 pub use grant::{Bearer, GrantToken, InvalidGrantToken, Link, with_token};

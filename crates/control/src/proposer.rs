@@ -246,6 +246,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             let (at, end) = (clock::now(), Instant::now() + BUILDING_MAX);
             let mut jobs = waiting.drain(..count);
             let mut weight: usize = 0;
+            let is_audited = rules >= RULES_OF_GRANTS && has_audit(state);
             for job in jobs.by_ref() {
                 if job.reply.is_closed() {
                     continue;
@@ -263,8 +264,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                     Ok(operation) => {
                         weight += operation.weight(state);
                         replies.push(job.reply);
-                        let audit =
-                            job.audit.filter(|_| rules >= RULES_OF_GRANTS && has_audit(state));
+                        let audit = job.audit.filter(|_| is_audited);
                         let by_admin: bool = job.by_admin && rules >= RULES_OF_BOUNDS;
                         let request: Option<Request> = job.request;
                         commands.push(Command { at, request, operation, audit, by_admin });

@@ -48,6 +48,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("PRICE_MISSING", Critical, "{} cannot call its model without a price", "agent get {}"),
     kind("TASKS_FAILING", Critical, "the tasks of {} keep failing", "task list {}"),
     kind("NODE_SICK", Critical, "{} is sick", "node get {}"),
+    kind("LEADER_STUCK", Critical, "the leader {} leaves work undone", "node get {}"),
     kind("NODE_DISK_SLOW", Warning, "the disk of {} is slow", "node get {}"),
     kind("NODE_FLAPPING", Warning, "{} keeps failing", "events --node {}"),
     kind("NODE_FENCED", Warning, "{} is lost", "events --node {}"),

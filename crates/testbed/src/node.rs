@@ -9,7 +9,7 @@ use std::{
 use fleet_client::{GrantToken, Identity, Link, connect_any_member, connect_node, with_token};
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
-    leader::keys::Replacement,
+    leader::{driver::Driver, keys::Replacement},
 };
 use fleet_core::{NodeAddress, scheduler::healing::Signs};
 use fleet_definition::models::entry_key;
@@ -140,6 +140,11 @@ impl Node {
     /// Returns the state and the keys of a voter.
     pub fn key_replacement(&self) -> Replacement<'_> {
         self.daemon.key_replacement().expect("a voter")
+    }
+
+    /// Returns the driver of a voter's loops.
+    pub fn driver(&self) -> &Driver {
+        self.daemon.driver().expect("a voter")
     }
 
     /// Does [`Embedded::tend_certificate`], which a real daemon repeats every 10 minutes.

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
 
+use fleet_control::leader::driver::{Next, Rhythm, whenever_leading};
 use fleet_core::{
     Agent, HomeMode, Key, NodeStatus, Operation, Schedulable, State,
     commands::AdvanceReplacement,
@@ -230,6 +231,7 @@ async fn lead(api: &Arc<Api>) {
     }
     let all =
         |state: &State| state.agents().values().filter_map(|it| open_replacement(it)).collect();
+    let mut duty = api.driver.add(Rhythm::new("replacement of HOMEs", &[]));
     let mut changes = api.raft.changes();
     let mut open: Vec<(AgentId, u64)> = api.raft.read(all);
     let mut tasks = JoinSet::new();
@@ -241,36 +243,21 @@ async fn lead(api: &Arc<Api>) {
             let steps = Steps { api: api.clone(), agent, id };
             running.entry(id).or_insert_with(|| tasks.spawn(steps.run()));
         }
-        open = match changes.recv().await {
-            Ok(keys) => api.raft.read(|state| {
+        open = match duty.rest_or(Next::Change, changes.recv()).await {
+            Some(Ok(keys)) => api.raft.read(|state| {
                 let changed = |key: &Key| match key {
                     Key::Agent(id) => open_replacement(state.agent(id)?),
                     _ => None,
                 };
                 keys.iter().filter_map(changed).collect()
             }),
-            Err(RecvError::Lagged(_)) => api.raft.read(all),
-            Err(RecvError::Closed) => return,
+            None | Some(Err(RecvError::Lagged(_))) => api.raft.read(all),
+            Some(Err(RecvError::Closed)) => return,
         };
     }
 }
 
 /// Carries all replacements through while this node leads.
 pub(crate) async fn keep_carrying(api: Arc<Api>) {
-    loop {
-        let mut status = api.raft.status();
-        while !status.is_leader {
-            status = api.raft.status_after(&status).await;
-        }
-        let term = status.term;
-        let deposed = async {
-            while status.is_leader && status.term == term {
-                status = api.raft.status_after(&status).await;
-            }
-        };
-        tokio::select! {
-            () = lead(&api) => return,
-            () = deposed => {}
-        }
-    }
+    whenever_leading(&api.raft, |_| lead(&api)).await;
 }

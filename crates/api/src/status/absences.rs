@@ -63,6 +63,11 @@ impl Absences {
         self.all().clear();
     }
 
+    /// Returns whether all agents serve steadily, or are stopped.
+    pub(super) fn is_empty(&self) -> bool {
+        self.all().is_empty()
+    }
+
     /// Forgets the absences of deleted agents, which no survey visits.
     pub(super) fn prune(&self) {
         self.all().retain(|_, absence| absence.last_absent.elapsed() < ORDINARY);

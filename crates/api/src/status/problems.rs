@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fleet_control::leader::driver::Trouble;
 use fleet_control::{
     auth::caller::Caller,
     leader::{Observed, copies::Lagging, links::Findings},
@@ -60,6 +61,25 @@ pub(crate) fn of_notifier(name: &NotifierName, why: &str) -> Problem {
     let action =
         "the leader keeps trying; if the address is wrong, delete the notifier and add it again";
     about(format!("notifiers/{name}"), problem("NOTIFIER_FAILING", message, action))
+}
+
+/// Returns the problem of a leader whose loops hang or keep failing.
+pub(crate) fn of_loops(
+    state: &State,
+    leader: NodeId,
+    troubles: &[(&str, Trouble)],
+) -> Option<Problem> {
+    troubles.first()?;
+    let describe = |(name, trouble): &(&str, Trouble)| match trouble {
+        Trouble::Hangs => format!("the loop \"{name}\" hangs"),
+        Trouble::Fails(error) => format!("the loop \"{name}\" keeps failing: {error}"),
+    };
+    let loops: Vec<String> = troubles.iter().map(describe).collect();
+    let message =
+        format!("on the leader {}, {}", state.nodes().get(&leader)?.name, loops.join("; "));
+    let action = "read `journalctl -u fleet-cluster` on that node; `systemctl restart \
+                  fleet-cluster` there starts the loops again";
+    Some(about_node(leader, problem("LEADER_STUCK", message, action)))
 }
 
 /// Returns the problems of the cluster and its nodes, most urgent first.

@@ -28,6 +28,8 @@ const FAILED_PAUSE: Duration = Duration::from_secs(300);
 const PLAN_PAUSE: Duration = Duration::from_secs(3);
 /// Time without moving agents after which copies move, because agents change the best keepers.
 const COPIES_AFTER: Duration = Duration::from_secs(5);
+/// Time after a change in which agents and copies have each had a further plan.
+const SETTLING: Duration = Duration::from_secs(25);
 
 /// The next step for an agent that the plan would move.
 enum Verdict {
@@ -57,6 +59,12 @@ impl Balance {
             next_plan: now,
             last_move: now,
         }
+    }
+
+    /// Returns whether no move can follow without a change. The last change was `quiet` ago.
+    pub(super) fn is_settled(&self, quiet: Duration) -> bool {
+        let is_due = |until: &Instant| until.elapsed() < SETTLING;
+        quiet.min(self.last_move.elapsed()) >= SETTLING && !self.skipped.values().any(is_due)
     }
 
     /// Returns the moves that may begin now. The command is empty while all planned moves wait.

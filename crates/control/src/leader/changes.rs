@@ -14,7 +14,10 @@ use fleet_runtime::clock;
 use fleet_types::{FleetName, Timestamp};
 use tokio::time::Instant;
 
-use super::{HostView, Leader, RETRY};
+use super::{
+    HostView, Leader, RETRY,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
 /// Pause between two looks at running changes.
 const POLL: Duration = Duration::from_millis(250);
@@ -42,14 +45,16 @@ fn times(leader: &Leader, began: Instant) -> Times {
     }
 }
 
-pub(super) async fn run(leader: Leader) {
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("changes of fleets", &[Topic::Fleets, Topic::Agents]).with_pause(POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let mut watches: BTreeMap<(FleetName, Timestamp), Watch> = BTreeMap::new();
-    let pulse = leader.watchdog.watch("changes of fleets");
     let began = Instant::now();
     for look in 0_u64.. {
-        pulse.beat();
         let fleets = leader.raft.read(changing);
         watches.retain(|key, _| fleets.contains_key(key));
+        let is_changing = !fleets.is_empty();
         let due = fleets.into_iter().filter(|(_, runs)| *runs || look % LOOKS_FOR_STOPPED == 0);
         for (key, _) in due {
             let (fleet, rules) = (key.0.clone(), leader.raft.rules());
@@ -64,9 +69,10 @@ pub(super) async fn run(leader: Leader) {
                 if !leader.proposer.allows(&operation) {
                     continue;
                 }
-                if let Err(status) = pulse.wait(leader.proposer.submit(operation)).await {
+                if let Err(status) = duty.wait(leader.proposer.submit(operation)).await {
                     let status = fleet_client::cause(&status);
                     tracing::warn!(%fleet, status, "a change does not go on yet");
+                    duty.fail(format!("fleet {fleet}: {status}"));
                     tokio::time::sleep(RETRY).await;
                     break;
                 }
@@ -79,6 +85,6 @@ pub(super) async fn run(leader: Leader) {
             })
         });
         leader.observed.note_progress(all.collect());
-        tokio::time::sleep(POLL).await;
+        duty.rest(Next::poll_if(is_changing, POLL)).await;
     }
 }

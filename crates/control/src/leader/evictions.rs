@@ -16,14 +16,16 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{Copies, Leader, Observed, RETRY, balance::Balance};
+use super::{
+    Copies, Leader, Observed, RETRY,
+    balance::Balance,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
-/// Longest pause between two passes.
+/// Longest pause between two passes while agents move, or may move soon.
 const POLL: Duration = Duration::from_secs(1);
-/// Shortest pause between two passes. The pause is also at least `PAUSE_PER_PASS` times as long as
-/// the pass, because planning blocks apply.
+/// Shortest pause between two passes.
 const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_PER_PASS: u32 = 100;
 /// Limit of that pause while moves wait, because a host's answer that an agent is idle expires.
 const PLANS_PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -123,6 +125,12 @@ fn eligible_nodes(state: &State) -> Vec<(u64, u64)> {
     open.map(|node| (node.id.0, node.epoch.0)).collect()
 }
 
+/// Returns whether a drained node still has agents.
+fn is_draining(state: &State) -> bool {
+    let mut drained = state.nodes().values().filter(|it| it.schedulable == Schedulable::Draining);
+    drained.any(|node| state.placed_on(node.id).len() > 0)
+}
+
 /// Lets agents stay until their next nodes have current copies of their HOMEs.
 ///
 /// An agent without a next node leaves at once, because the drain of its node is overdue.
@@ -174,25 +182,27 @@ fn spare_work(
     });
 }
 
-pub(super) async fn run(leader: Leader) {
+pub(super) const RHYTHM: Rhythm = Rhythm::new(
+    "moves for drains and balance",
+    &[Topic::Nodes, Topic::Agents, Topic::Fleets, Topic::Homes],
+)
+.with_pause(PAUSE)
+.stretched(100, Duration::MAX);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let calm_after =
         Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
-    let mut index = leader.raft.applied_index();
     let mut moved = leader.raft.read(OngoingMoves::found);
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
     let mut waits: DrainWaits = DrainWaits::default();
     let mut balance = Balance::new();
-    let pulse = leader.watchdog.watch("moves for drains and balance");
     loop {
-        pulse.beat();
-        index.mark_unchanged();
         let now = leader.raft.read(eligible_nodes);
         if now != seen {
             (seen, since) = (now, Instant::now());
             balance = Balance::new();
         }
         let calm = since.elapsed() >= calm_after;
-        let began = Instant::now();
         // Ask before the state is read. A second read inside the first one could wait for ever.
         let homes_follow = leader.raft.rules() >= RULES_OF_HOME_COPIES;
         let mut has_plans: bool = false;
@@ -216,13 +226,12 @@ pub(super) async fn run(leader: Leader) {
             asked.iter().for_each(|evict| moved.add_evicted(state, evict));
             asked
         });
-        let pause = PAUSE.max(began.elapsed() * PAUSE_PER_PASS);
-        let pause = if has_plans { pause.min(PLANS_PAUSE_MAX) } else { pause };
         for evict in asked {
             let (agents, cause) = (evict.agents.len(), evict.cause);
-            match pulse.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {
+            match duty.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {
                 Ok(_) => tracing::info!(agents, ?cause, "asked agents to leave their nodes"),
                 Err(status) => {
+                    duty.fail(fleet_client::cause(&status));
                     tracing::warn!(
                         status = fleet_client::cause(&status),
                         "could not ask agents to leave; trying again"
@@ -231,12 +240,15 @@ pub(super) async fn run(leader: Leader) {
                 }
             }
         }
-        // The pause may be long in a cluster with very many agents.
-        pulse.wait(tokio::time::sleep(pause)).await;
         // No log entry announces a current copy or an idle moment.
-        if !has_plans {
-            pulse.wait(leader.applied(&mut index, POLL)).await;
-        }
+        let next = if has_plans {
+            Next::Deadline(duty.pause().min(PLANS_PAUSE_MAX))
+        } else {
+            let quiet = duty.quiet_for().min(since.elapsed().saturating_sub(calm_after));
+            let is_moving = !moved.0.is_empty() || leader.raft.read(is_draining);
+            Next::poll_if(is_moving || !balance.is_settled(quiet), POLL)
+        };
+        duty.rest(next).await;
     }
 }
 

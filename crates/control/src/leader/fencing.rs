@@ -6,38 +6,44 @@
 use std::time::Duration;
 
 use fleet_core::{
-    Evidence, HoldChange, HoldNode, NodeStatus, Operation, RULES_OF_DESCENT, RULES_OF_HOME_COPIES,
+    Evidence, HoldChange, HoldNode, Node, NodeStatus, Operation, RULES_OF_DESCENT,
+    RULES_OF_HOME_COPIES,
     scheduler::failover::{self, KnownAt},
 };
 use fleet_mutants::{Mutant, planted};
-use fleet_runtime::{clock, watchdog::Pulse};
+use fleet_runtime::clock;
 use fleet_types::Timestamp;
 use tonic::Code;
 
-use super::{Leader, RETRY};
+use super::{
+    Leader, RETRY,
+    driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+};
 use crate::lease::table::OverdueNode;
 
-/// Longest pause between two checks for silent nodes.
+/// Pause between two checks while the time of the next fence or the end of a hold is unknown.
 const POLL: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("fencing of silent nodes");
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("fencing of silent nodes", &[Topic::Nodes]).stretched(20, POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     loop {
-        pulse.beat();
         if planted(Mutant::FencingHangs) {
             std::future::pending::<()>().await;
         }
         let (overdue, next_ms) =
             leader.raft.read(|state| leader.leases.overdue(state, &leader.timing));
         for node in &overdue {
-            fence(&leader, &pulse, *node).await;
+            fence(&leader, &mut duty, *node).await;
         }
         for (node, since) in leader.raft.read(|s| leader.leases.ended_holds(s, &leader.timing)) {
             let change = HoldChange::End { since };
             let operation = Operation::HoldNode(HoldNode { node, change });
-            match pulse.wait(leader.proposer.submit(operation)).await {
+            match duty.wait(leader.proposer.submit(operation)).await {
                 Ok(_) => tracing::info!(node.id = node.0, "ended the hold of a node"),
                 Err(status) => {
+                    duty.fail(fleet_client::cause(&status));
                     tracing::warn!(
                         node.id = node.0,
                         status = fleet_client::cause(&status),
@@ -46,15 +52,21 @@ pub(super) async fn run(leader: Leader) {
                 }
             }
         }
-        let pause = next_ms.map_or(POLL, |ms| Duration::from_millis(ms).min(POLL));
-        tokio::time::sleep(pause.max(Duration::from_millis(1))).await;
+        let is_ending = |node: &Node| node.hold.is_some_and(|hold| hold.ending);
+        let must_poll =
+            !overdue.is_empty() || leader.raft.read(|state| state.nodes().values().any(is_ending));
+        let left = next_ms.map_or(POLL, Duration::from_millis);
+        // Leases use the raw clock, against which NTP may slow the timers. So wake early, and read
+        // that clock again.
+        let pause = if must_poll { POLL } else { (left * 3 / 4).clamp(POLL, FULL_PASS) };
+        duty.rest(Next::Deadline(pause.min(left).max(Duration::from_millis(1)))).await;
     }
 }
 
 /// Proposes the fence until it is committed or pointless.
 ///
 /// Waiting is safe, because the leader no longer renews the lease of this epoch.
-async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
+async fn fence(leader: &Leader, duty: &mut Duty, overdue: OverdueNode) {
     let OverdueNode { node, epoch, waited_ms, reach } = overdue;
     let left = leader.raft.read(|state| {
         let known = state.nodes().get(&node);
@@ -66,7 +78,7 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
         let others = others.map(|it| it.id).filter(|id| *id != node && !suspected.contains(id));
         others.collect()
     });
-    pulse.wait(leader.copies.refresh_after_loss(others)).await;
+    duty.wait(leader.copies.refresh_after_loss(others)).await;
     loop {
         let evidence = Evidence::LeaseExpired { waited_ms };
         let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
@@ -83,7 +95,7 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
         }
         let paused = fence.paused;
         let operation = Operation::FenceNode(fence);
-        match pulse.wait(leader.proposer.submit(operation)).await {
+        match duty.wait(leader.proposer.submit(operation)).await {
             Ok(_) => {
                 tracing::warn!(
                     node.id = node.0,
@@ -100,6 +112,7 @@ async fn fence(leader: &Leader, pulse: &Pulse, overdue: OverdueNode) {
             // The node has registered under another epoch, or was removed.
             Err(status) if matches!(status.code(), Code::Aborted | Code::NotFound) => return,
             Err(status) => {
+                duty.fail(fleet_client::cause(&status));
                 tracing::warn!(
                     node.id = node.0,
                     status = fleet_client::cause(&status),

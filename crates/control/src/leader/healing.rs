@@ -17,15 +17,17 @@ use fleet_core::{
 use fleet_definition::config_merge;
 use fleet_runtime::clock;
 use fleet_types::NodeId;
+use futures::{FutureExt, future::join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 use crate::lease::revocations::{CONFIRMATION_MS, Stage};
 
 /// Shortest pause between two passes.
 const PAUSE: Duration = Duration::from_millis(500);
-/// In a large cluster the pause is this many times as long as a pass, because a pass blocks apply.
-const PAUSE_PER_PASS: u32 = 20;
 /// Longest wait for a commit. A leader whose entries do not arrive must go on to hand over.
 const COMMIT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for another voter to take over.
@@ -125,6 +127,8 @@ struct Pass {
     operations: Vec<Operation>,
     /// The nodes that must not take over, if this leader hands over.
     handover: Option<BTreeSet<NodeId>>,
+    /// True if time alone can change the decisions.
+    is_waiting: bool,
 }
 
 fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
@@ -139,48 +143,57 @@ fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
     let evictions = remedies.values().filter_map(|remedy| due_evictions(leader, state, remedy));
     let operations = diagnosis.changes.into_iter().map(Operation::SetHealth).chain(evictions);
     let operations = operations.collect();
+    let is_waiting = !remedies.is_empty()
+        || pending.awaits_time(state)
+        || signs.values().any(Signs::are_suspicious);
     *leader.observed.remedies.all() = remedies;
     let unfit = healing::unfit_to_lead(state, &signs, diagnosis.is_minority);
     let hands_over = unfit.contains(&leader.raft.id())
         && state.nodes().values().any(|it| {
             it.role == Role::Voter && it.status == NodeStatus::Active && !unfit.contains(&it.id)
         });
-    Pass { operations, handover: hands_over.then_some(unfit) }
+    Pass { operations, handover: hands_over.then_some(unfit), is_waiting }
 }
 
-async fn commit(leader: &Leader, operation: Operation) {
+async fn commit(leader: &Leader, operation: Operation) -> Result<(), String> {
     match &operation {
         Operation::SetHealth(set) => {
             tracing::info!(node.id = set.node.0, health = ?set.health, "the health of a node changes");
         }
         _ => tracing::warn!("asking agents to leave a sick node"),
     }
-    if let Ok(Err(status)) = timeout(COMMIT_MAX, leader.proposer.submit(operation)).await {
-        let status = fleet_client::cause(&status);
-        tracing::warn!(status, "could not record a step of healing; trying again");
-    }
+    let result = timeout(COMMIT_MAX, leader.proposer.submit(operation)).await;
+    let result = result.map_err(|_| format!("no commit within {COMMIT_MAX:?}"))?;
+    result.map(drop).map_err(|status| fleet_client::cause(&status))
 }
 
-pub(super) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("healing of sick nodes");
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("healing of sick nodes", &[Topic::Nodes, Topic::Agents, Topic::Signs])
+        .with_pause(PAUSE)
+        .stretched(20, Duration::MAX);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let mut pending = Pending::default();
     let mut next_handover = Instant::now();
-    let mut pause = PAUSE;
+    let mut is_waiting = true;
     leader.observed.remedies.all().clear();
     loop {
-        pulse.beat();
-        pulse.wait(sleep(pause)).await;
+        let disk_failed =
+            sleep(duty.pause()).then(|()| leader.leases.reports.disk_failed.notified());
+        duty.rest_or(Next::poll_if(is_waiting, PAUSE), disk_failed).await;
         if leader.raft.rules() < RULES_OF_HEALING {
             continue;
         }
-        let began = Instant::now();
         let pass = leader.raft.read(|state| decide(&leader, state, &mut pending));
-        pause = PAUSE.max(began.elapsed() * PAUSE_PER_PASS);
+        is_waiting = pass.is_waiting || leader.links.probes.are_suspicious();
         let commits = pass.operations.into_iter().map(|operation| commit(&leader, operation));
-        pulse.wait(futures::future::join_all(commits)).await;
+        if let Some(error) = duty.wait(join_all(commits)).await.into_iter().find_map(Result::err) {
+            tracing::warn!(status = error, "could not record a step of healing; trying again");
+            duty.fail(error);
+        }
         if let Some(unfit) = pass.handover.filter(|_| Instant::now() >= next_handover) {
             tracing::warn!("this leader is sick, so another voter takes over");
-            pulse.wait(leader.raft.transfer_leadership_avoiding(&unfit, HANDOVER_MAX)).await;
+            duty.wait(leader.raft.transfer_leadership_avoiding(&unfit, HANDOVER_MAX)).await;
             next_handover = Instant::now() + HANDOVER_PAUSE;
         }
     }

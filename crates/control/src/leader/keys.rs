@@ -23,10 +23,13 @@ use fleet_proto::{
 use fleet_raft::Node;
 use fleet_types::{Epoch, NodeId, NodeName, limits::SEALING_KEYS_MAX};
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status, transport::Channel};
 
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm},
+};
 use crate::{
     auth::{
         keyring::Keyring,
@@ -39,6 +42,8 @@ use crate::{
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
 /// Pause between two checks for new keys and new voters.
 const POLL: Duration = Duration::from_secs(10);
+/// Time after which the encryption of all values counts as hanging.
+const RESEALING_MAX: Duration = Duration::from_secs(3_600);
 /// Size from which a command takes no further value, in bytes.
 const COMMAND_BYTES: usize = 256 << 10;
 /// Most passes over the state. A further pass finds values that were on their way into the log.
@@ -214,8 +219,10 @@ impl Replacement<'_> {
     }
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("replacement of keys", &[]);
+
 /// Keeps the keys of the voters equal, and all values under the current key. Never returns.
-pub(super) async fn run(leader: Leader) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let Leader { raft, proposer, identity, secrets, .. } = &leader;
     let keyring: &Keyring = &secrets.sealing;
     let replacement: Replacement<'_> = Replacement { raft, proposer, identity, keyring };
@@ -225,14 +232,18 @@ pub(super) async fn run(leader: Leader) {
         if raft.rules() >= RULES_OF_NEW_KEYS {
             let present: Option<(Voters, Vec<SealingKey>)> =
                 Some((raft.read(voters), keyring.to_wire()));
-            if present != exchanged && replacement.exchange().await.is_ok() {
+            if present != exchanged && duty.wait(replacement.exchange()).await.is_ok() {
                 exchanged = present;
             }
             let current: [u8; 32] = keyring.current();
-            if current != resealed && replacement.reseal_all().await.is_ok() {
-                resealed = current;
+            if current != resealed {
+                match duty.wait_long(RESEALING_MAX, replacement.reseal_all()).await {
+                    Ok(_) => resealed = current,
+                    Err(status) => duty.fail(cause(&status)),
+                }
             }
         }
-        sleep(POLL).await;
+        // Keys are not in the log, so no topic announces them.
+        duty.rest(Next::Poll(POLL)).await;
     }
 }

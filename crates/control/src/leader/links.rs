@@ -17,7 +17,10 @@ use fleet_types::NodeId;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 use crate::network::ports::{self, Reaction};
 
 /// Number of workers that each node tries. It also tries all voters, so that a cluster of up to
@@ -25,12 +28,14 @@ use crate::network::ports::{self, Reaction};
 const WORKERS_TRIED: usize = 12;
 /// Nodes that try ports at the same time.
 const NODES_AT_ONCE: usize = 16;
-/// Pause between two checks whether nodes have come or gone.
+/// Shortest pause between two checks whether nodes have come or gone.
 const POLL: Duration = Duration::from_secs(1);
 /// Pause after a round that found something, so that a repair shows soon.
 const RECHECK: Duration = Duration::from_secs(2);
 /// Shortest pause between two rounds, for each node. It limits the load in a large cluster.
 const PAUSE_FOR_EACH_NODE: Duration = Duration::from_millis(50);
+/// Time that a round may take for each node, if all nodes are silent.
+const ROUND_FOR_EACH_NODE: Duration = Duration::from_secs(2);
 /// Longest wait for another voter to take over.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
@@ -170,14 +175,18 @@ async fn round(leader: &Leader, members: &[Member]) -> Findings {
     judge(members, &reactions)
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("checks of ports", &[Topic::Nodes]).with_pause(POLL);
+
 /// Checks all nodes from time to time, and whenever a node comes or goes.
-pub(super) async fn run(leader: Leader) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let usual_pause = Duration::from_millis(leader.timers.port_check_pause_ms);
     let mut suspected = BTreeSet::new();
     leader.links.publish(Findings::default());
     loop {
         let known = leader.raft.read(members);
-        let mut findings = round(&leader, &known).await;
+        let count = u32::try_from(known.len()).unwrap_or(u32::MAX);
+        let mut findings =
+            duty.wait_long(ROUND_FOR_EACH_NODE * count, round(&leader, &known)).await;
         let failed: BTreeSet<Link> = findings.blocked.keys().cloned().collect();
         let is_calm = failed.is_empty()
             && findings.clocks_ahead_ms.is_empty()
@@ -189,12 +198,13 @@ pub(super) async fn run(leader: Leader) {
         leader.links.publish(findings);
         if hands_over {
             tracing::warn!("no voter reaches this leader's API port, so another voter takes over");
-            leader.raft.transfer_leadership(HANDOVER_MAX).await;
+            duty.wait(leader.raft.transfer_leadership(HANDOVER_MAX)).await;
         }
         let next = Instant::now() + if is_calm { usual_pause } else { usual_pause.min(RECHECK) };
-        sleep(PAUSE_FOR_EACH_NODE * u32::try_from(known.len()).unwrap_or(u32::MAX)).await;
+        let pause = PAUSE_FOR_EACH_NODE * count;
+        duty.wait_long(pause, sleep(pause)).await;
         while Instant::now() < next && leader.raft.read(members) == known {
-            sleep(POLL.min(next.saturating_duration_since(Instant::now()))).await;
+            duty.rest(Next::Deadline(next.saturating_duration_since(Instant::now()))).await;
         }
     }
 }

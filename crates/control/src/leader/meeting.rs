@@ -11,7 +11,11 @@ use fleet_proto::host::{MeetRequest, registration_service_client::RegistrationSe
 use fleet_types::NodeId;
 use futures::future::join_all;
 
-use super::{Leader, hosts};
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+    hosts,
+};
 
 /// Pause between two rounds.
 const POLL: Duration = Duration::from_secs(1);
@@ -27,10 +31,11 @@ async fn tell(leader: &Leader, node: NodeId, address: &str, request: &MeetReques
     let _ = tokio::time::timeout(PATIENCE, node.meet(request.clone())).await;
 }
 
-pub(super) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("search for nodes after a recovery");
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("search for nodes after a recovery", &[Topic::Nodes]).with_pause(POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     for round in 0_u64.. {
-        pulse.beat();
         let (request, nodes) = leader.raft.read(|state| {
             let recovery = state.cluster().map(|cluster| cluster.recovery.clone());
             let recovery = recovery.unwrap_or_default();
@@ -44,7 +49,11 @@ pub(super) async fn run(leader: Leader) {
             (MeetRequest { recovery: recovery.number, members: hosts::members(state) }, nodes)
         });
         let told = nodes.iter().map(|(node, address)| tell(&leader, *node, address, &request));
-        pulse.wait(join_all(told)).await;
-        pulse.wait(tokio::time::sleep(POLL)).await;
+        duty.wait(join_all(told)).await;
+        let is_any_away = !nodes.is_empty()
+            || leader
+                .raft
+                .read(|state| state.nodes().values().any(|it| it.status != NodeStatus::Active));
+        duty.rest(Next::poll_if(is_any_away, POLL)).await;
     }
 }

@@ -21,7 +21,8 @@
 //! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
 //! new settings while they run. `meeting.rs` finds the nodes after a recovery.
 //!
-//! Each task polls the state, calls a pure function of `fleet_core`, and proposes the result as a
+//! `driver/` wakes the tasks, and notices those that hang or keep failing.
+//! Each task reads the state, calls a pure function of `fleet_core`, and proposes the result as a
 //! command. Applying the command checks the decision again, so a task may act on an old state.
 //!
 //! This folder may import `registration` and the folders before it.
@@ -30,6 +31,7 @@ pub mod backups;
 mod balance;
 mod changes;
 pub mod copies;
+pub mod driver;
 mod evictions;
 mod fencing;
 mod healing;
@@ -53,17 +55,19 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 pub use copies::Copies;
 pub use evictions::count_moving;
 use fleet_client::Identity;
+use fleet_core::State;
 use fleet_definition::Runtimes;
 use fleet_raft::Node;
-use fleet_runtime::{Timers, watchdog::Watchdog};
+use fleet_runtime::Timers;
 use fleet_types::LeaseTiming;
 pub use healing::Remedies;
 pub use host_view::HostView;
 pub use hosts::observations::Observed;
 pub use ledger::{Ledger, Spending};
-use tokio::{sync::watch, task::JoinSet};
+use tokio::task::JoinSet;
 pub use usage::Meters;
 
+use self::driver::{Driver, Duty, Rhythm, Topic};
 use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 
 /// Pause before a failed step is tried again.
@@ -71,6 +75,8 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Time for which a task collects further log entries before it reads the state. A task that woke
 /// for every entry would delay the entry that it waits for next.
 const GATHER: Duration = Duration::from_millis(5);
+/// Number of nodes beyond which the pauses between checks grow, so that the load stays small.
+const NODES_AT_FULL_RATE: usize = 50;
 
 /// Everything that the leader's tasks share.
 #[derive(Clone)]
@@ -101,18 +107,53 @@ pub struct Leader {
     pub copies: Arc<Copies>,
     /// The blocked ports and wrong clocks that the leader has found.
     pub links: Arc<links::Links>,
-    /// Notices when one of the tasks hangs.
-    pub watchdog: Watchdog,
+    /// Wakes and watches the tasks.
+    pub driver: Arc<Driver>,
     /// The tokens that the hosts have counted.
     pub meters: Arc<Meters>,
 }
 
 impl Leader {
-    /// Returns when entries were applied that `index` has not seen, or after `limit`.
-    async fn applied(&self, index: &mut watch::Receiver<u64>, limit: Duration) {
-        // A timeout and a change are both reasons to check again, so the result does not matter.
-        let _ = tokio::time::timeout(limit, index.changed()).await;
-        tokio::time::sleep(GATHER).await;
+    /// Returns whether the cluster is so large that idle connections and empty hosts get fewer
+    /// checks.
+    fn is_large(state: &State) -> bool {
+        state.nodes().len() > NODES_AT_FULL_RATE
+    }
+
+    fn start<F>(&self, loops: &mut JoinSet<()>, rhythm: Rhythm, run: impl FnOnce(Self, Duty) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        loops.spawn(run(self.clone(), self.driver.add(rhythm)));
+    }
+
+    /// Starts all loops of a term.
+    fn start_all(&self, loops: &mut JoinSet<()>, term: u64) {
+        let Self { driver, raft, .. } = self.clone();
+        loops.spawn(async move { driver::announce(&driver, &raft).await });
+        self.start(loops, fencing::RHYTHM, fencing::run);
+        self.start(loops, healing::RHYTHM, healing::run);
+        self.start(loops, outages::RHYTHM, |leader, duty| outages::run(leader, duty, term));
+        self.start(loops, placing::RHYTHM, placing::run);
+        self.start(loops, evictions::RHYTHM, evictions::run);
+        self.start(loops, copies::RHYTHM, copies::run);
+        self.start(loops, changes::RHYTHM, changes::run);
+        self.start(loops, backups::RHYTHM, backups::run);
+        self.start(loops, raft_members::RHYTHM, raft_members::run);
+        self.start(loops, voters::RHYTHM, voters::run);
+        self.start(loops, keys::RHYTHM, keys::run);
+        self.start(loops, links::RHYTHM, links::run);
+        self.start(loops, signs::RHYTHM, signs::run);
+        self.start(loops, signs::lease_port::RHYTHM, signs::lease_port::run);
+        self.start(loops, tasks::RHYTHM, |leader, duty| tasks::run(leader, duty, term));
+        self.start(loops, tasks::schedules::RHYTHM, tasks::schedules::run);
+        self.start(loops, tasks::preparing::RHYTHM, tasks::preparing::run);
+        self.start(loops, tasks::files::inputs::RHYTHM, tasks::files::inputs::run);
+        self.start(loops, tasks::files::RHYTHM, tasks::files::hold_results);
+        self.start(loops, usage::RHYTHM, usage::run);
+        self.start(loops, purges::RHYTHM, purges::run);
+        self.start(loops, meeting::RHYTHM, meeting::run);
+        self.start(loops, hosts::RHYTHM, |leader, duty| hosts::run(leader, duty, term));
     }
 
     /// Runs the tasks whenever this node leads. Never returns.
@@ -138,30 +179,10 @@ impl Leader {
             tracing::info!(raft.term = term, "this node leads");
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
-            loops.spawn(fencing::run(leader.clone()));
-            loops.spawn(healing::run(leader.clone()));
-            loops.spawn(outages::run(leader.clone(), term));
-            loops.spawn(placing::run(leader.clone()));
-            loops.spawn(evictions::run(leader.clone()));
-            loops.spawn(copies::run(leader.clone()));
-            loops.spawn(changes::run(leader.clone()));
-            loops.spawn(backups::run(leader.clone()));
-            loops.spawn(raft_members::run(leader.clone()));
-            loops.spawn(voters::run(leader.clone()));
-            loops.spawn(keys::run(leader.clone()));
-            loops.spawn(links::run(leader.clone()));
-            loops.spawn(signs::run(leader.clone()));
-            loops.spawn(tasks::run(leader.clone(), term));
-            loops.spawn(tasks::schedules::run(leader.clone()));
-            loops.spawn(tasks::preparing::run(leader.clone()));
-            loops.spawn(tasks::files::inputs::run(leader.clone()));
-            loops.spawn(tasks::files::hold_results(leader.clone()));
-            loops.spawn(usage::run(leader.clone()));
-            loops.spawn(purges::run(leader.clone()));
-            loops.spawn(meeting::run(leader.clone()));
-            loops.spawn(hosts::run(leader, term));
+            leader.start_all(&mut loops, term);
             while status.is_leader && status.term == term {
                 status = self.raft.status_after(&status).await;
+                self.driver.wake(&[Topic::Raft]);
             }
             loops.shutdown().await;
             self.leases.end_term();

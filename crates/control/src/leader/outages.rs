@@ -11,10 +11,13 @@ use fleet_runtime::clock;
 use fleet_types::Timestamp;
 use tokio::time::{Instant, sleep};
 
-use super::{Leader, RETRY};
+use super::{
+    Leader, RETRY,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
-/// Pause between two checks. The record must precede the first fence, which moves agents away.
-const POLL: Duration = Duration::from_millis(250);
+/// Time after which this task asks for a quorum, so that a time without renewals is no outage.
+const UNCONFIRMED_MAX: Duration = Duration::from_millis(1_250);
 /// Age from which on an outage stays unrecorded, because its event would mislead.
 const INHERITED_MAX: Duration = Duration::from_secs(60);
 
@@ -43,7 +46,9 @@ fn inherited(leader: &Leader, term: u64) -> Option<RecordOutage> {
     leader.raft.read(|state| state.outages_since(middle).next().is_none()).then_some(found)
 }
 
-pub(super) async fn run(leader: Leader, term: u64) {
+pub(super) const RHYTHM: Rhythm = Rhythm::new("records of outages", &[]);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty, term: u64) {
     let measure = || outage(&leader, leader.raft.take_longest_gap(term), Duration::ZERO);
     // The measured gap is only the last part of an outage that a failed leader has interrupted.
     let mut due: Option<RecordOutage> =
@@ -54,12 +59,20 @@ pub(super) async fn run(leader: Leader, term: u64) {
             tracing::warn!(length_ms, "the cluster had no majority for longer than a lease");
             let record: Operation = Operation::RecordOutage(outage);
             while leader.proposer.allows(&record)
-                && leader.proposer.submit(record.clone()).await.is_err()
+                && let Err(status) = duty.wait(leader.proposer.submit(record.clone())).await
             {
+                duty.fail(fleet_client::cause(&status));
                 sleep(RETRY).await;
             }
         }
-        sleep(POLL).await;
+        // The record must precede the first fence, which moves agents away.
+        let left = UNCONFIRMED_MAX.saturating_sub(leader.raft.since_leader());
+        duty.rest_or(Next::Deadline(left.max(RETRY)), leader.raft.gap_ended()).await;
+        if leader.raft.since_leader() >= UNCONFIRMED_MAX {
+            leader.driver.wake(&[Topic::Raft]);
+            // A failure lets the gap grow.
+            let _ = duty.wait(leader.raft.linearize()).await;
+        }
         due = measure();
     }
 }

@@ -6,17 +6,18 @@ use fleet_core::{
     MoveRule, Operation, RULES_OF_HOME_COPIES, State, is_failover_allowed,
     scheduler::pending::place,
 };
+use futures::FutureExt;
 use tokio::time::Instant;
 
-use super::{Leader, RETRY};
+use super::{
+    Leader, RETRY,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
 /// Most agents that are placed in one log entry.
 const MOVES_MAX: usize = 1_000;
-/// Longest pause between two passes.
+/// Longest pause between two passes while agents wait.
 const POLL: Duration = Duration::from_secs(2);
-/// After a pass that placed nothing, pause for this many times its duration, because planning
-/// blocks apply.
-const PAUSE_PER_PASS: u32 = 20;
 
 /// Returns whether agents of lost nodes must wait for these nodes to come back.
 ///
@@ -37,16 +38,15 @@ fn must_wait(
     is_paused || paused.is_some_and(|at| at.elapsed() < patience)
 }
 
-pub(super) async fn run(leader: Leader) {
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("placement of agents", &[Topic::Nodes, Topic::Agents, Topic::Fleets])
+        .stretched(20, POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     // We do not know when the previous leader paused failover. Assume that it was just now.
     let mut paused = Some(Instant::now());
     let patience = Duration::from_millis(leader.timers.node_return_ms);
-    let mut index = leader.raft.applied_index();
-    let pulse = leader.watchdog.watch("placement of agents");
     loop {
-        pulse.beat();
-        index.mark_unchanged();
-        let began = Instant::now();
         let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
         let place = leader.raft.read(|state| {
             state.unplaced().next()?;
@@ -58,18 +58,17 @@ pub(super) async fn run(leader: Leader) {
             (!is_empty).then_some(place)
         });
         let Some(place) = place else {
-            tokio::time::sleep((began.elapsed() * PAUSE_PER_PASS).min(POLL)).await;
-            tokio::select! {
-                () = pulse.wait(leader.applied(&mut index, POLL)) => {}
-                () = leader.copies.first_report() => {}
-            }
+            let is_waiting = leader.raft.read(|state| state.unplaced().next().is_some());
+            let report = tokio::time::sleep(duty.pause()).then(|()| leader.copies.first_report());
+            duty.rest_or(Next::poll_if(is_waiting, POLL), report).await;
             continue;
         };
         let count = place.moves.len();
         let operation = Operation::PlaceAgents(place);
-        match pulse.wait(leader.proposer.submit(operation)).await {
+        match duty.wait(leader.proposer.submit(operation)).await {
             Ok(_) => tracing::info!(agents = count, "placed waiting agents"),
             Err(status) => {
+                duty.fail(fleet_client::cause(&status));
                 tracing::warn!(
                     status = fleet_client::cause(&status),
                     "could not place waiting agents; trying again"
@@ -77,5 +76,7 @@ pub(super) async fn run(leader: Leader) {
                 tokio::time::sleep(RETRY).await;
             }
         }
+        // Further agents may wait, so the next pass follows at once.
+        duty.rest_or(Next::Change, std::future::ready(())).await;
     }
 }

@@ -9,7 +9,11 @@ use fleet_core::{
 };
 use tonic::Status;
 
-use super::{Leader, usage};
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+    usage,
+};
 
 /// Pause between two looks at purges that wait for agents or nodes.
 const POLL: Duration = Duration::from_millis(500);
@@ -24,21 +28,26 @@ async fn step(leader: &Leader, tenancy: Tenancy) -> Result<(), Status> {
     leader.proposer.submit(Operation::ContinuePurge(next)).await.map(drop)
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("purges of fleets", &[Topic::Fleets]);
+
 /// Proposes the steps of all purges. Never returns.
-pub(super) async fn run(leader: Leader) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     loop {
         let due: Vec<Tenancy> = leader.raft.read(|state| {
             state.fleet_purges().filter(|it| ContinuePurge::is_due(state, it)).cloned().collect()
         });
         let mut has_advanced: bool = false;
         for tenancy in due {
-            match step(&leader, tenancy).await {
+            match duty.wait(step(&leader, tenancy)).await {
                 Ok(()) => has_advanced = true,
-                Err(status) => tracing::warn!(%status, "the purge of a fleet does not go on yet"),
+                Err(status) => {
+                    duty.fail(fleet_client::cause(&status));
+                    tracing::warn!(%status, "the purge of a fleet does not go on yet");
+                }
             }
         }
-        if !has_advanced {
-            tokio::time::sleep(POLL).await;
-        }
+        let is_purging = leader.raft.read(|state| state.fleet_purges().next().is_some());
+        let pause = if has_advanced { Duration::ZERO } else { POLL };
+        duty.rest(if is_purging { Next::Deadline(pause) } else { Next::Change }).await;
     }
 }

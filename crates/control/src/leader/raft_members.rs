@@ -8,9 +8,12 @@ use std::{collections::BTreeSet, time::Duration};
 use fleet_core::{NodeStatus, Role, State};
 use fleet_types::NodeId;
 
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
-/// Pause between two checks.
+/// Pause between two checks while the members differ from the roles.
 const POLL: Duration = Duration::from_millis(500);
 /// Longest time for one membership change. A node that is not up yet is tried again later.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -31,19 +34,21 @@ fn up(state: &State) -> BTreeSet<NodeId> {
     up.map(|node| node.id).collect()
 }
 
-pub(super) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("change of voters");
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("change of voters", &[Topic::Nodes, Topic::Raft]).with_pause(POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     loop {
-        pulse.beat();
         let status = leader.raft.status();
         if status.is_changing {
-            match pulse.wait(leader.raft.complete_change()).await {
+            match duty.wait(leader.raft.complete_change()).await {
                 Ok(()) => tracing::info!("completed an unfinished membership change"),
                 Err(error) => {
+                    duty.fail(&error);
                     tracing::warn!(%error, "could not complete a membership change; trying again")
                 }
             }
-            tokio::time::sleep(POLL).await;
+            duty.rest(Next::Poll(POLL)).await;
             continue;
         }
         let (wanted, are_up) = leader.raft.read(|state| {
@@ -57,9 +62,10 @@ pub(super) async fn run(leader: Leader) {
             }
             tracing::info!(node.id = node.0, "sending the log to a node that is to vote");
             let adding = leader.raft.add_voter(*node, address);
-            match pulse.wait(tokio::time::timeout(PATIENCE, adding)).await {
+            match duty.wait(tokio::time::timeout(PATIENCE, adding)).await {
                 Ok(Ok(())) => tracing::info!(node.id = node.0, "the node votes now"),
                 Ok(Err(error)) => {
+                    duty.fail(&error);
                     tracing::warn!(node.id = node.0, %error, "could not make the node a voter; trying again")
                 }
                 Err(_) => {
@@ -70,10 +76,11 @@ pub(super) async fn run(leader: Leader) {
         let members = status.voters.iter().chain(&status.learners);
         let gone: Vec<&NodeId> =
             members.filter(|id| wanted.iter().all(|(node, ..)| node != *id)).collect();
+        let is_in_step = gone.is_empty() && wanted.iter().all(|(id, _)| status.voters.contains(id));
         if gone.contains(&&leader.raft.id()) {
             // A leader cannot remove itself, so it hands leadership over, and the next leader
             // removes it.
-            pulse.wait(leader.raft.transfer_leadership(PATIENCE)).await;
+            duty.wait(leader.raft.transfer_leadership(PATIENCE)).await;
         }
         for node in gone.into_iter().filter(|id| **id != leader.raft.id()) {
             // Read the live nodes again. The node that was to replace this voter may have failed to
@@ -86,14 +93,15 @@ pub(super) async fn run(leader: Leader) {
                 );
                 continue;
             }
-            match pulse.wait(leader.raft.remove_member(*node)).await {
+            match duty.wait(leader.raft.remove_member(*node)).await {
                 Ok(()) => tracing::info!(node.id = node.0, "the node no longer votes"),
                 Err(error) => {
+                    duty.fail(&error);
                     tracing::warn!(node.id = node.0, %error, "could not remove a voter; trying again")
                 }
             }
         }
-        tokio::time::sleep(POLL).await;
+        duty.rest(Next::poll_if(!is_in_step, POLL)).await;
     }
 }
 

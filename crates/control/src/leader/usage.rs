@@ -3,7 +3,14 @@
 //! Budgets and the API see the reports at once. A new leader gets the uncommitted sums from the
 //! hosts again, so only the loss of a node together with the leader loses any.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use fleet_core::{
     Operation, State,
@@ -20,7 +27,10 @@ use fleet_types::{AgentId, Day, FleetName, NodeId};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{Leader, Ledger};
+use super::{
+    Leader, Ledger,
+    driver::{Duty, Next, Rhythm},
+};
 use crate::proposer::Proposer;
 
 /// Assumed size of a total or a line in a command, in bytes.
@@ -37,6 +47,8 @@ type Reservations = (Instant, BTreeMap<String, Reserved>);
 pub struct Meters {
     /// The usage.
     pub ledger: Ledger,
+    /// Counts the changes of usage and reservations.
+    version: AtomicU64,
     /// The most that the open calls of each node may still use.
     reserved: Mutex<BTreeMap<NodeId, Reservations>>,
     /// Reasons why the entries of nodes with routes do not work.
@@ -70,6 +82,7 @@ impl Meters {
             if day <= tomorrow && is_accepted {
                 let runs = vec![(run, parse_tally(counts, lines))];
                 self.ledger.note(&Usage { day: Day(day), agent, runs });
+                self.version.fetch_add(1, Ordering::Release);
             }
         }
     }
@@ -79,11 +92,20 @@ impl Meters {
         self.ledger.forget_fleets(|fleet| state.tenancy(fleet).is_some_and(|it| it.purge > 0));
     }
 
+    /// Returns a number that changes after usage or reservations have changed.
+    pub(super) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
     /// Replaces the reservations of a node.
     pub(super) fn note_reserved(&self, node: NodeId, fleets: BTreeMap<String, Reserved>) {
         let mut reserved = self.reserved.lock().expect("no holder panics");
-        reserved.retain(|_, (at, _)| at.elapsed() < RESERVATION_TIME);
+        if reserved.is_empty() && fleets.is_empty() {
+            return;
+        }
         reserved.insert(node, (Instant::now(), fleets));
+        reserved.retain(|_, (at, fleets)| !fleets.is_empty() && at.elapsed() < RESERVATION_TIME);
+        self.version.fetch_add(1, Ordering::Release);
     }
 
     /// Returns the sum of a fleet's reservations on all nodes but `node`.
@@ -158,12 +180,15 @@ pub(super) async fn commit(leader: &Leader) -> Result<(), Status> {
     leader.meters.commit(&leader.raft, &leader.proposer).await
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("usage of models", &[]);
+
 /// Commits the reported sums. Never returns.
-pub(super) async fn run(leader: Leader) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     leader.meters.ledger.forget_sums();
     loop {
-        tokio::time::sleep(Duration::from_millis(leader.timers.usage_pause_ms)).await;
-        if let Err(status) = commit(&leader).await {
+        duty.rest(Next::Deadline(Duration::from_millis(leader.timers.usage_pause_ms))).await;
+        if let Err(status) = duty.wait(commit(&leader)).await {
+            duty.fail(fleet_client::cause(&status));
             tracing::debug!(%status, "the usage of models was not stored");
         }
     }

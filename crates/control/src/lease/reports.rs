@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use fleet_types::NodeId;
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 /// Time for which the report of a failed disk counts. A node repeats its report each second.
 const REPORT_KEPT: Duration = Duration::from_secs(5);
@@ -17,6 +17,8 @@ const DOUBT_MAX: Duration = Duration::from_secs(45);
 #[derive(Default)]
 pub(crate) struct Reports {
     failed_disks: Mutex<BTreeMap<NodeId, (Instant, String)>>,
+    /// Signals the report of a failed disk.
+    pub(crate) disk_failed: Notify,
     /// Time of the first failed call to each node since the last call that worked.
     doubts: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -25,6 +27,7 @@ impl Reports {
     pub(super) fn note_failed_disk(&self, node: NodeId, why: &str) {
         let why = why[..why.floor_char_boundary(REPORT_BYTES_MAX)].to_owned();
         self.failed_disks.lock().expect("no holder panics").insert(node, (Instant::now(), why));
+        self.disk_failed.notify_one();
     }
 
     /// Forgets the report of a node that renews its lease again.

@@ -21,6 +21,9 @@ use super::revocations::{Revocations, Stage};
 /// every 5 seconds.
 const REFUSED_MS: u64 = 30_000;
 
+/// Pause between two checks of a node that registers, in milliseconds.
+const REGISTERING_POLL_MS: u64 = 100;
+
 #[derive(Clone, Copy)]
 struct Term {
     began_ms: u64,
@@ -386,7 +389,9 @@ impl Leases {
             if term.is_cut_off(now) {
                 return (Vec::new(), None);
             }
-            let (mut overdue, mut next) = (Vec::new(), None);
+            let mut overdue = Vec::new();
+            // A registration can fail at any moment, and its node may be overdue then.
+            let mut next = (!table.registering.is_empty()).then_some(REGISTERING_POLL_MS);
             let nodes = state.nodes().values();
             for node in nodes.filter(|node| !table.registering.contains_key(&node.id)) {
                 let Some(reach) = next_to_end(state, node) else { continue };

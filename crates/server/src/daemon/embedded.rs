@@ -9,7 +9,7 @@ use anyhow::Result;
 use fleet_client::Identity;
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
-    leader::keys::Replacement,
+    leader::{driver::Driver, keys::Replacement},
     lease::table::Leases,
 };
 use fleet_core::scheduler::healing::Signs;
@@ -62,6 +62,11 @@ impl Embedded {
     pub fn key_replacement(&self) -> Option<Replacement<'_>> {
         let VoterServices { raft, proposer, api } = self.voter.as_ref()?;
         Some(Replacement { raft, proposer, identity: &api.identity, keyring: &api.secrets.sealing })
+    }
+
+    /// Returns the driver of a voter's loops.
+    pub fn driver(&self) -> Option<&Driver> {
+        Some(&self.voter.as_ref()?.api.driver)
     }
 
     /// Returns the signs of all nodes, as far as this voter knows them.

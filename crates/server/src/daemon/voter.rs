@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use fleet_api::{Api, shutdown::FinishedNodes};
 use fleet_client::connect_node;
 use fleet_control::{
-    leader::{Copies, Leader, Meters, Observed, links::Links},
+    leader::{Copies, Leader, Meters, Observed, driver::Driver, links::Links},
     lease::table::Leases,
     proposer::Proposer,
 };
@@ -28,14 +28,15 @@ pub(super) struct VoterServices {
     pub(super) api: Arc<Api>,
 }
 
-/// Pause between two checks for nodes that the log does not know by name.
+/// Shortest pause between two checks for nodes that the log does not know by name.
 const NAMES_POLL: Duration = Duration::from_millis(500);
 
-/// Tells the log the name of each node that joins. Never returns.
+/// Tells the log the name of each node that joins, until Raft stops.
 ///
 /// The log cannot look names up by itself, because code may log while it reads the state.
 async fn name_nodes_in_log(raft: Node) {
     let mut last_named = NodeId(0);
+    let mut index = raft.applied_index();
     loop {
         // Later nodes have higher numbers.
         let new: Vec<_> = raft.read(|state| {
@@ -45,6 +46,7 @@ async fn name_nodes_in_log(raft: Node) {
         last_named = new.first().map_or(last_named, |(id, _)| *id);
         fleet_runtime::journal::name_nodes(new);
         tokio::time::sleep(NAMES_POLL).await;
+        let Ok(()) = index.changed().await else { return };
     }
 }
 
@@ -76,6 +78,7 @@ impl Daemon {
         let copies = Arc::new(Copies::default());
         let links = Arc::new(Links::default());
         let meters = Arc::new(Meters::default());
+        let driver = Arc::new(Driver::new(self.watchdog.clone()));
         let leader = Leader {
             raft: raft.clone(),
             proposer: proposer.clone(),
@@ -88,7 +91,7 @@ impl Daemon {
             data_dir: self.data.path().to_owned(),
             runtimes: runtimes.clone(),
             observed: observed.clone(),
-            watchdog: self.watchdog.clone(),
+            driver: driver.clone(),
             copies: copies.clone(),
             links: links.clone(),
             meters: meters.clone(),
@@ -103,6 +106,7 @@ impl Daemon {
             copies,
             links,
             meters,
+            driver,
             runtimes: runtimes.clone(),
             authority,
             secrets,

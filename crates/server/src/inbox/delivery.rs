@@ -6,7 +6,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_api::Api;
-use fleet_control::auth::{keyring::Keyring, sealing::open_webhook};
+use fleet_control::{
+    auth::{keyring::Keyring, sealing::open_webhook},
+    leader::driver::{Next, Rhythm, Topic, whenever_leading},
+};
 use fleet_core::{
     Agent, Operation, State,
     commands::RemoveWebhook,
@@ -16,11 +19,9 @@ use fleet_ingress::{Backend, Connection, webhooks::deliver};
 use fleet_proto::{
     convert::api::timestamp, error::reason, storage::HttpRequest, v1::agent::State as AgentState,
 };
-use fleet_raft::{Node, RaftStatus};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, limits::WEBHOOKS_KEPT_MS};
 use tokio::{
-    sync::watch,
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
@@ -65,27 +66,15 @@ pub(crate) struct Courier {
 }
 
 impl Courier {
-    /// Delivers whenever this node leads, until Raft stops.
+    /// Delivers whenever this node leads. Never returns.
     pub(crate) async fn run(self) {
-        let raft: &Node = &self.api.raft;
-        loop {
-            let began: RaftStatus = raft.status();
-            let next_term = async {
-                let mut now: RaftStatus = raft.status();
-                while (now.is_leader, now.term) == (began.is_leader, began.term) {
-                    now = raft.status_after(&now).await;
-                }
-            };
-            tokio::select! {
-                () = next_term => {}
-                () = self.lead(), if began.is_leader => return,
-            }
-        }
+        whenever_leading(&self.api.raft, |_| self.lead()).await;
     }
 
-    /// Keeps one task for each queue, until Raft stops.
+    /// Keeps one task for each queue. Never returns.
     async fn lead(&self) {
-        let mut applied: watch::Receiver<u64> = self.api.raft.applied_index();
+        let rhythm = Rhythm::new("delivery of stored webhooks", &[Topic::Webhooks]);
+        let mut duty = self.api.driver.add(rhythm.with_pause(GATHER));
         let mut tasks: JoinSet<AgentId> = JoinSet::new();
         let mut served: BTreeSet<AgentId> = BTreeSet::new();
         loop {
@@ -96,12 +85,10 @@ impl Courier {
                 served.insert(id.clone());
                 tasks.spawn(self.clone().empty_queue(id));
             }
-            tokio::select! {
-                Some(id) = tasks.join_next() => drop(served.remove(&id.expect("no task panics"))),
-                changed = applied.changed() => match changed {
-                    Ok(()) => sleep(GATHER).await,
-                    Err(_) => return,
-                },
+            if tasks.is_empty() {
+                duty.rest(Next::Change).await;
+            } else if let Some(Some(id)) = duty.rest_or(Next::Change, tasks.join_next()).await {
+                served.remove(&id.expect("no task panics"));
             }
         }
     }

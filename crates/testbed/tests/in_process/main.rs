@@ -22,6 +22,7 @@ mod healing;
 mod health;
 mod http_api;
 mod http_tasks;
+mod loops;
 mod management;
 mod manifests;
 mod model_counts;

@@ -264,6 +264,11 @@ fn a_request_that_no_keeper_has_yet_arrives_again_after_the_loss_of_the_node() {
         bed.create_fleet("f").await;
         create(bed).await;
         bed.bring("f/a", 2).await;
+        // By then, only the keeper's copy is current.
+        sleep(Duration::from_secs(10)).await;
+        let copies = bed.get_agent("f/a").await.home_copies;
+        let keeper = &copies.iter().min_by_key(|it| it.age_ms).unwrap().node;
+        bed.stall_copies("f/a", (1..=3).find(|number| bed.node(*number).name() == *keeper));
         assert_eq!(post(bed, 1, "/in/x", "order").await, 202);
         let port = Server::start(|_| {
             Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()

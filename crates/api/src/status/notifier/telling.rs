@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_control::auth::sealing::open_target;
+use fleet_control::leader::driver::{Next, Rhythm, Topic, whenever_leading};
 use fleet_core::{
     Operation,
     commands::RecordTold,
@@ -144,24 +145,29 @@ async fn serve(api: Arc<Api>, notifier: Notifier, timers: Timers) {
     }
 }
 
-/// Keeps one loop running for each notifier while this node leads. Never returns.
-pub(crate) async fn keep_telling(api: Arc<Api>, timers: Timers) {
-    // The loops by term and by the salt of their notifier.
-    let mut loops: BTreeMap<(u64, Vec<u8>), AbortOnDropHandle<()>> = BTreeMap::new();
+/// Keeps one loop running for each notifier while this node leads in `term`.
+async fn tell_in_term(api: &Arc<Api>, timers: Timers, term: u64) {
+    let mut duty = api.driver.add(Rhythm::new("notifiers", &[Topic::Notifiers]));
+    // The loops by the salt of their notifier.
+    let mut loops: BTreeMap<Vec<u8>, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
-        let raft = api.raft.status();
-        loops.retain(|(term, _), _| raft.is_leader && *term == raft.term);
         // A current board shows that this leader has applied what earlier leaders have told.
-        if api.board.status().is_some_and(|status| status.term == raft.term) {
+        let is_current = api.board.status().is_some_and(|status| status.term == term);
+        if is_current {
             let notifiers: Vec<Notifier> =
                 api.raft.read(|state| state.notifiers().values().cloned().collect());
-            loops.retain(|(_, salt), _| notifiers.iter().any(|it| it.salt == *salt));
+            loops.retain(|salt, _| notifiers.iter().any(|it| it.salt == *salt));
             for notifier in notifiers {
-                let key = (raft.term, notifier.salt.clone());
+                let salt = notifier.salt.clone();
                 let start = || tokio::spawn(serve(api.clone(), notifier, timers));
-                loops.entry(key).or_insert_with(|| AbortOnDropHandle::new(start()));
+                loops.entry(salt).or_insert_with(|| AbortOnDropHandle::new(start()));
             }
         }
-        sleep(POLL).await;
+        duty.rest(Next::poll_if(!is_current, POLL)).await;
     }
+}
+
+/// Tells the notifiers of problems whenever this node leads. Never returns.
+pub(crate) async fn keep_telling(api: Arc<Api>, timers: Timers) {
+    whenever_leading(&api.raft, |term| tell_in_term(&api, timers, term)).await;
 }

@@ -34,6 +34,9 @@ const CPU_STEP_MILLIS: u32 = 20;
 /// agent that keeps crashing would never have a problem that lasts.
 const PROBLEM_GAP_MS: u64 = 45_000;
 
+/// Age of a picture up to which a new reader gets it without a further survey, in milliseconds.
+const FRESH_MS: u64 = 2_000;
+
 /// Upper bounds of the histogram of absences, in seconds.
 const AWAY_BUCKETS: [f64; 9] = [2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 900.0];
 
@@ -144,6 +147,8 @@ struct Picture {
     now: Position,
     /// Time of the first survey.
     began: Timestamp,
+    /// Time of the latest survey.
+    surveyed: Timestamp,
     /// False while a quorum does not confirm that this node leads.
     is_current: bool,
     status: Arc<ClusterStatus>,
@@ -173,7 +178,7 @@ pub struct Board {
     picture: Mutex<Picture>,
     surveys: watch::Sender<()>,
     readers: Arc<Semaphore>,
-    new_reader: Notify,
+    survey_wanted: Notify,
     /// The agents that do not serve.
     pub(in crate::status) absences: Arc<Absences>,
     /// The times for which agents were away, by cause.
@@ -194,7 +199,7 @@ impl Default for Board {
             picture: Mutex::default(),
             surveys: watch::Sender::new(()),
             readers: Arc::new(Semaphore::new(WATCHERS_MAX)),
-            new_reader: Notify::new(),
+            survey_wanted: Notify::new(),
             absences: Arc::default(),
             away_seconds,
         }
@@ -219,17 +224,32 @@ impl Board {
         self.surveys.send_replace(());
     }
 
-    /// Returns once somebody watches.
+    /// Returns whether no absence is being timed, and each problem is older than `delay_ms`.
+    ///
+    /// Notifiers must not hear of a problem that has ended within their delay.
+    pub(super) fn is_quiet(&self, delay_ms: u64) -> bool {
+        let picture = self.picture();
+        let is_old = |(first, last): &(Timestamp, Timestamp)| first.plus_ms(delay_ms) < *last;
+        picture.is_current && picture.problems.values().all(is_old) && self.absences.is_empty()
+    }
+
+    /// Returns whether the picture is recent enough for a new reader.
+    pub(super) fn is_fresh(&self) -> bool {
+        let picture = self.picture();
+        picture.is_current && clock::now() <= picture.surveyed.plus_ms(FRESH_MS)
+    }
+
+    /// Returns once somebody watches, or a caller has found a problem that the board lacks.
     pub(super) async fn watched(&self) {
         if self.readers.available_permits() == WATCHERS_MAX {
-            self.new_reader.notified().await;
+            self.survey_wanted.notified().await;
         }
     }
 
     /// Admits a reader, and returns word of each survey; none if too many readers watch.
     pub(super) fn admit(&self) -> Option<(OwnedSemaphorePermit, watch::Receiver<()>)> {
         let permit = self.readers.clone().try_acquire_owned().ok()?;
-        self.new_reader.notify_one();
+        self.survey_wanted.notify_one();
         Some((permit, self.surveys.subscribe()))
     }
 
@@ -315,6 +335,7 @@ impl Board {
             picture.status = Arc::new(status);
         }
         picture.is_current = true;
+        picture.surveyed = now;
         drop(guard);
         self.surveys.send_replace(());
     }
@@ -325,6 +346,9 @@ impl Board {
         for problem in problems {
             let since = picture.problems.get(&(problem.reason.clone(), problem.subject.clone()));
             problem.start_time = since.map(|(since, _)| timestamp(*since));
+            if since.is_none() {
+                self.survey_wanted.notify_one();
+            }
         }
     }
 

@@ -16,9 +16,14 @@ use std::{sync::Arc, time::Duration};
 
 pub use board::Board;
 pub(crate) use board::Facts;
-use fleet_control::{auth::caller::Caller, network::methods::METRICS};
+use fleet_control::{
+    auth::caller::Caller,
+    leader::driver::{Next, Rhythm, Topic, whenever_leading},
+    network::methods::METRICS,
+};
 use fleet_proto::v1::{ClusterStatus, watch_service_server::WatchServiceServer};
-use tokio::time::{Instant, sleep, timeout};
+use fleet_runtime::Timers;
+use tokio::time::{Instant, sleep};
 use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
 
 use crate::Api;
@@ -28,6 +33,18 @@ const WATCHED_PAUSE: Duration = Duration::from_millis(250);
 
 /// Pause between two surveys while nobody watches.
 const UNWATCHED_PAUSE: Duration = Duration::from_secs(1);
+
+/// The same while nothing changes. Only a survey finds the problems that come with time.
+const QUIET_PAUSE: Duration = Duration::from_secs(10);
+
+/// Fewest surveys within the time for which notifiers wait before they tell of a problem.
+const SURVEYS_PER_DELAY: u32 = 6;
+
+const RHYTHM: Rhythm = Rhythm::new(
+    "survey of the cluster",
+    &[Topic::Nodes, Topic::Agents, Topic::Fleets, Topic::Backups, Topic::Reports, Topic::Raft],
+)
+.with_pause(UNWATCHED_PAUSE.saturating_sub(WATCHED_PAUSE));
 
 /// A pause is at least this many times as long as a survey, which limits the share of a core that
 /// the surveys of a large cluster take.
@@ -57,25 +74,38 @@ impl Api {
     }
 }
 
-/// Keeps the board current while this node leads, and empty otherwise. Never returns.
-pub(crate) async fn keep_current(api: Arc<Api>) {
+/// Empties the board when it is dropped.
+struct Term<'a>(&'a Board);
+
+impl Drop for Term<'_> {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+async fn survey_in_term(api: &Api, timers: Timers) {
+    let _term = Term(&api.board);
+    let mut duty = api.driver.add(RHYTHM);
+    let delay = Duration::from_millis(timers.notify_after_ms);
+    let quiet_pause = (delay / SURVEYS_PER_DELAY).clamp(UNWATCHED_PAUSE, QUIET_PAUSE);
     loop {
-        let mut raft = api.raft.status();
-        while !raft.is_leader {
-            api.board.clear();
-            raft = api.raft.status_after(&raft).await;
-        }
-        let is_confirmed = api.linearize().await.is_ok();
+        let is_confirmed = duty.wait(Box::pin(api.linearize())).await.is_ok();
         let began = Instant::now();
-        match api.survey(&Caller::Certificate).await {
+        match duty.wait(api.survey(&Caller::Certificate)).await {
             Ok((status, facts)) if is_confirmed => api.board.update(status, facts),
             _ => api.board.suspend(),
         }
         let pause = WATCHED_PAUSE.max(began.elapsed() * PAUSE_PER_SURVEY);
-        sleep(pause).await;
-        // Both the first reader and the end of the pause are reasons to go on.
-        let _ = timeout(UNWATCHED_PAUSE.saturating_sub(pause), api.board.watched()).await;
+        duty.wait_long(pause, sleep(pause)).await;
+        let is_quiet = api.board.is_quiet(timers.notify_after_ms);
+        let longest = if is_quiet { quiet_pause } else { UNWATCHED_PAUSE };
+        duty.rest_or(Next::Poll(longest.saturating_sub(pause)), api.board.watched()).await;
     }
+}
+
+/// Keeps the board current while this node leads, and empty otherwise. Never returns.
+pub(crate) async fn keep_current(api: Arc<Api>, timers: Timers) {
+    whenever_leading(&api.raft, |_| survey_in_term(&api, timers)).await;
 }
 
 /// Adds the stream of changes and the metrics to a listener.

@@ -161,8 +161,10 @@ impl WatchService for Service {
             let why = format!("{WATCHERS_MAX} streams of Watch are open: close some pages");
             return Err(status(Code::ResourceExhausted, "LIMIT_REACHED", why, &[]));
         };
-        let surveyed = surveys.wait_for(|()| api.board.status().is_some());
-        drop(timeout(FIRST_SURVEY_MAX, surveyed).await.map_err(|_| not_leader(None))?);
+        let surveyed = surveys.wait_for(|()| api.board.is_fresh());
+        // After the timeout, an older picture must do.
+        drop(timeout(FIRST_SURVEY_MAX, surveyed).await);
+        api.board.status().ok_or_else(|| not_leader(None))?;
         let reader = Reader {
             api,
             caller,

@@ -31,10 +31,15 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, transport::Channel};
 
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+};
 
-/// Pause between two checks whether a backup is due.
+/// Pause between two checks shortly before a backup, and during one.
 const POLL: Duration = Duration::from_millis(250);
+/// Time after which a backup counts as hanging. A late backup has a problem of its own.
+const BACKUP_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Longest time to wait until a node has deleted its files for backups.
 const DROP_MAX: Duration = Duration::from_secs(10);
 /// Nodes that use the target at the same time.
@@ -132,28 +137,35 @@ async fn back_up(leader: &Leader, backups: &Backups, inventory: &mut attempt::In
     }
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("backups", &[Topic::Backups]);
+
 /// Makes backups for as long as this node leads.
-pub(super) async fn run(leader: Leader) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let mut inventory: attempt::Inventory = attempt::Inventory::default();
+    // The revision of the cleared target for which the nodes have deleted their files.
+    let mut dropped: Option<Revision> = None;
     loop {
         let now = clock::now();
-        let is_work = |backups: &&Backups| !backups.is_on || backups.is_due(now);
-        let Some(backups) = leader.raft.read(|state| state.backups().filter(is_work).cloned())
-        else {
-            sleep(POLL).await;
+        let Some(backups) = leader.raft.read(|state| state.backups().cloned()) else {
+            duty.rest(Next::Change).await;
             continue;
         };
-        let changed = target_changed(&leader, backups.configured);
-        if backups.is_on {
-            confirmed(&leader).await;
-            tokio::select! {
-                () = quorum_lost(&leader) => {}
-                () = Box::pin(back_up(&leader, &backups, &mut inventory)) => {}
-                () = changed => {}
-            }
+        if backups.is_due(now) {
+            let attempt = async {
+                confirmed(&leader).await;
+                tokio::select! {
+                    () = quorum_lost(&leader) => {}
+                    () = Box::pin(back_up(&leader, &backups, &mut inventory)) => {}
+                    () = target_changed(&leader, backups.configured) => {}
+                }
+            };
+            duty.wait_long(BACKUP_MAX, Box::pin(attempt)).await;
+        } else if !backups.is_on && dropped != Some(backups.configured) {
+            duty.wait(drop_files(&leader)).await;
+            dropped = Some(backups.configured);
         } else {
-            drop_files(&leader).await;
-            changed.await;
+            let is_near = backups.is_due(now.plus_ms(FULL_PASS.as_secs() * 1_000));
+            duty.rest(Next::poll_if(is_near, POLL)).await;
         }
     }
 }

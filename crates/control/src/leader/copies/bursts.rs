@@ -12,7 +12,7 @@ use fleet_types::{AgentId, Generation, Timestamp};
 
 use super::{Copies, Inner};
 
-/// A burst lasts while this many agents with empty HOMEs are younger than [`BURST_MS`].
+/// A burst lasts while this many stopped agents are younger than [`BURST_MS`].
 const BURST_AGENTS: usize = 100;
 const BURST_MS: u64 = 1_000;
 /// Age of an agent at which its copy is ordered in any case.
@@ -47,9 +47,10 @@ fn is_new(agent: &Agent, now: Timestamp) -> bool {
         && agent.inherits.is_none()
 }
 
-/// Returns whether enough of these agents have just been created for a burst.
-pub(super) fn is_burst<'a>(empty: impl Iterator<Item = &'a Agent>, now: Timestamp) -> bool {
-    empty.filter(|it| now.0.abs_diff(it.created.0) < BURST_MS).nth(BURST_AGENTS - 1).is_some()
+/// Returns whether enough stopped agents have just been created for a burst.
+pub(super) fn is_burst(state: &State, now: Timestamp) -> bool {
+    let stopped = state.agents().values().filter(|it| it.desired != Desired::Running);
+    stopped.filter(|it| now.0.abs_diff(it.created.0) < BURST_MS).nth(BURST_AGENTS - 1).is_some()
 }
 
 impl Inner {

@@ -49,8 +49,12 @@ impl Inner {
     }
 
     /// Returns the orders with which keepers fetch the last changes of deleted agents, each with
-    /// its keeper.
-    pub(super) fn last_updates(&self, state: &State, secret: &[u8]) -> Vec<(NodeId, KeptCopy)> {
+    /// its keeper and its agent.
+    pub(super) fn last_updates(
+        &self,
+        state: &State,
+        secret: &[u8],
+    ) -> Vec<(NodeId, AgentId, KeptCopy)> {
         let outdated = self.hosts.keys().flat_map(|node| self.outdated_copies(state, *node));
         let order = |(home, copy): (&Home, Found)| {
             let (uid, reader) = (home.last.uid, copy.node);
@@ -62,7 +66,11 @@ impl Inner {
                 self.orders.get(&reader).into_iter().flatten().find(|it| it.agent == agent);
             let runtime = earlier.map(|it| it.runtime.clone()).unwrap_or_default();
             let source = permit(state, secret, home.node, &permission);
-            (reader, KeptCopy { agent, uid, source, runtime, ..KeptCopy::default() })
+            (
+                reader,
+                home.agent.clone(),
+                KeptCopy { agent, uid, source, runtime, ..KeptCopy::default() },
+            )
         };
         outdated.map(order).collect()
     }
@@ -167,7 +175,7 @@ impl Copies {
     pub(in crate::leader) fn stranded(&self, state: &State, node: NodeId) -> Vec<LostHome> {
         let inner = self.inner();
         let stranded = |agent: &Agent| {
-            let placement = agent.placement.as_ref()?;
+            let placement = agent.placement.as_ref().filter(|it| it.node == node)?;
             let is_stranded = !is_up(state, placement.home?)
                 && !inner.has_arrived(agent)
                 && ReportHomesLost::is_news(agent, node, agent.generation);
@@ -178,6 +186,7 @@ impl Copies {
                 left: placement.placed,
             })
         };
-        state.placed_on(node).filter_map(|id| state.agent(id)).filter_map(stranded).collect()
+        let arriving = inner.arriving.get(&node).into_iter().flatten();
+        arriving.filter_map(|id| state.agent(id)).filter_map(stranded).collect()
     }
 }

@@ -28,6 +28,13 @@ pub(super) struct NodeHistories {
 }
 
 impl Inner {
+    /// Forgets the earlier states on nodes that have left the cluster.
+    pub(super) fn forget_removed_histories(&mut self, state: &State) {
+        for (node, last) in self.histories.extract_if(.., |id, _| !state.nodes().contains_key(id)) {
+            self.with_states.update(node, &last.states, &BTreeMap::new());
+        }
+    }
+
     /// Returns the earlier states of a name on `node`, without those of purged agents.
     pub(super) fn states_on<'a>(
         &'a self,
@@ -39,9 +46,9 @@ impl Inner {
         states.into_iter().flatten().filter(|point| !state.is_purged(id, point.uid))
     }
 
-    /// Returns the nodes that are up and report earlier states.
-    fn holders<'a>(&'a self, state: &'a State) -> impl Iterator<Item = NodeId> + 'a {
-        self.histories.keys().copied().filter(|node| is_up(state, *node))
+    /// Returns the nodes that are up and report earlier states of a name.
+    fn holders<'a>(&'a self, state: &'a State, id: &AgentId) -> impl Iterator<Item = NodeId> + 'a {
+        self.with_states.of(id).iter().copied().filter(|node| is_up(state, *node))
     }
 
     /// Returns the earlier states of an agent that `keeper` lacks, with the nodes that have them.
@@ -53,13 +60,13 @@ impl Inner {
         keeper: NodeId,
     ) -> Vec<EarlierStates> {
         let id = &agent.id;
-        let others = || self.holders(state).filter(|node| *node != keeper);
+        let others = || self.holders(state, id).filter(|node| *node != keeper);
         if self.rooms.refuses_states(keeper)
             || others().all(|node| self.states_on(state, node, id).next().is_none())
         {
             return Vec::new();
         }
-        let all = self.holders(state).flat_map(|node| self.states_on(state, node, id));
+        let all = self.holders(state, id).flat_map(|node| self.states_on(state, node, id));
         let mut wanted = retained(all, clock::now());
         wanted.retain(|it| !self.states_on(state, keeper, id).any(|own| is_same_state(own, it)));
         let from = |node: NodeId| {
@@ -73,8 +80,8 @@ impl Inner {
 
     /// Returns the names with an earlier state that `node` has, and no other node that is up.
     fn only_on(&self, state: &State, node: NodeId) -> Vec<AgentId> {
-        let others = || self.holders(state).filter(|other| *other != node);
         let has_own = |id: &&AgentId| {
+            let others = || self.holders(state, id).filter(|other| *other != node);
             let elsewhere = || others().flat_map(|other| self.states_on(state, other, id));
             let wanted = retained(elsewhere().chain(self.states_on(state, node, id)), clock::now());
             wanted.iter().any(|it| !elsewhere().any(|other| is_same_state(other, it)))
@@ -97,7 +104,13 @@ impl Copies {
             Some((parse_agent(&key.fleet, &key.agent).ok()?, history.points))
         });
         let histories = NodeHistories { version: report.version, states: states.collect() };
-        self.inner().histories.insert(node, histories);
+        let mut inner = self.inner();
+        let last = inner.histories.remove(&node).unwrap_or_default();
+        if last.states != histories.states {
+            inner.with_states.update(node, &last.states, &histories.states);
+            self.look_needed.notify_one();
+        }
+        inner.histories.insert(node, histories);
     }
 
     /// Returns the names that would lose earlier states with `node`; none if the node has not

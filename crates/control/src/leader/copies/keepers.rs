@@ -13,14 +13,14 @@ use fleet_core::{
 };
 use fleet_home::permission::{self, Permission};
 use fleet_proto::{
-    convert::host::{agent_key, parse_agent},
+    convert::host::agent_key,
     host::{HomeReport, HomeSource, KeptCopy},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, room::Rooms};
+use super::{Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, room::Rooms};
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
@@ -42,6 +42,7 @@ struct Choice<'a, 'b> {
     secret: &'b [u8],
     known: &'b Inner,
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    with_orders: NodesByAgent,
     /// The lasting keeper of each agent.
     chosen: BTreeMap<AgentId, NodeId>,
     /// Bytes that first copies will take on each node.
@@ -61,8 +62,7 @@ impl<'a> Choice<'a, '_> {
 
     /// Orders a further copy, unless the node has that order already.
     fn order_once(&mut self, keeper: NodeId, agent: &Agent, source: NodeId) {
-        let key = Some(agent_key(&agent.id));
-        if !self.orders.get(&keeper).into_iter().flatten().any(|copy| copy.agent == key) {
+        if !self.with_orders.of(&agent.id).contains(&keeper) {
             self.order(keeper, agent, source);
         }
     }
@@ -84,6 +84,7 @@ impl<'a> Choice<'a, '_> {
             lacking: self.known.lacking(self.state, self.secret, agent, keeper),
         };
         self.orders.entry(keeper).or_default().push(copy);
+        self.with_orders.add(&agent.id, keeper);
     }
 
     /// Returns whether a node may keep copies of HOMEs on `source`, if the node has the room.
@@ -181,7 +182,6 @@ impl<'a> Choice<'a, '_> {
         let mut empty: Vec<(&Agent, NodeId)> = Vec::new();
         let state: &State = self.state;
         let mut missing: BTreeMap<NodeId, Vec<(&Agent, Option<NodeId>)>> = BTreeMap::new();
-        let known = self.known.all_keepers();
         for agent in state.agents().values() {
             let Some(source) = source(state, agent) else { continue };
             if !self.known.has_arrived(agent) {
@@ -190,8 +190,8 @@ impl<'a> Choice<'a, '_> {
             }
             let suits = |node: &NodeId| self.may_keep(*node, source);
             let chosen = self.known.succession.chosen.get(&agent.id);
-            let others = known.get(&agent.id).into_iter().flatten();
-            match chosen.into_iter().chain(others).copied().find(suits) {
+            let others = || self.known.present_keepers(&agent.id).into_iter().find(suits);
+            match chosen.copied().filter(suits).or_else(others) {
                 Some(keeper) if !self.lacks_room(keeper, agent) && !is_sick(state, keeper) => {
                     self.appoint(keeper, agent, source);
                 }
@@ -199,7 +199,7 @@ impl<'a> Choice<'a, '_> {
                 present => missing.entry(source).or_default().push((agent, present)),
             }
         }
-        let postpones: bool = is_burst(empty.iter().map(|(agent, _)| *agent), now);
+        let postpones: bool = !empty.is_empty() && is_burst(state, now);
         if !postpones {
             for (agent, source) in empty {
                 missing.entry(source).or_default().push((agent, None));
@@ -314,31 +314,13 @@ impl Inner {
         })
     }
 
-    /// Returns the nodes that keep copies already, by agent. Nodes with an order come first, and
+    /// Returns the nodes that keep a copy of a name already. Nodes with an order come first, and
     /// then nodes that report a copy, the newest first.
-    fn all_keepers(&self) -> BTreeMap<AgentId, Vec<NodeId>> {
-        let mut keepers: BTreeMap<AgentId, Vec<NodeId>> = BTreeMap::new();
-        for (node, copies) in &self.orders {
-            for key in copies.iter().filter_map(|copy| copy.agent.as_ref()) {
-                if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {
-                    keepers.entry(agent).or_default().push(*node);
-                }
-            }
-        }
-        let mut reported: BTreeMap<&AgentId, Vec<(u64, u64, NodeId)>> = BTreeMap::new();
-        for (node, host) in &self.hosts {
-            for (agent, reports) in &host.homes {
-                let copies = reports.iter().filter(|report| report.is_copy);
-                let copies = copies.map(|it| (it.generation, u64::MAX - it.age_ms, *node));
-                reported.entry(agent).or_default().extend(copies);
-            }
-        }
-        for (agent, mut copies) in reported {
-            copies.sort_unstable_by(|one, other| other.cmp(one));
-            let nodes = copies.into_iter().map(|(_, _, node)| node);
-            keepers.entry(agent.clone()).or_default().extend(nodes);
-        }
-        keepers
+    fn present_keepers(&self, agent: &AgentId) -> Vec<NodeId> {
+        let mut copies: Vec<_> = self.of_name(agent).filter(|it| it.report.is_copy).collect();
+        copies.sort_by_key(|it| (it.report.generation, u64::MAX - it.report.age_ms, it.node));
+        let reported = copies.iter().rev().map(|it| it.node);
+        self.with_orders.of(agent).iter().copied().chain(reported).collect()
     }
 
     /// Returns whether each live node has reported, or has had the time to report.
@@ -357,17 +339,19 @@ impl Inner {
         false
     }
 
-    /// Chooses the keepers of all agents. Returns the nodes whose orders have changed, and those
-    /// that make copies for planned moves.
-    pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> BTreeSet<NodeId> {
+    /// Chooses the keepers of all agents. Calls the nodes whose orders have changed, and those that
+    /// make copies for planned moves.
+    ///
+    /// Returns whether the choice is settled, so that only a change needs another one.
+    pub(super) fn choose(&mut self, state: &State, secret: &[u8]) -> bool {
         self.wishes.retain(|(id, _), wish| {
             wish.last.elapsed() < WISH_MAX && state.agent(id).is_some_and(|it| wish.is_for(it))
         });
-        self.histories.retain(|node, _| state.nodes().contains_key(node));
+        self.forget_removed_histories(state);
         self.note_drains(state);
         if !self.has_heard_all(state) {
             // Copies that are not reported yet may exist already.
-            return BTreeSet::new();
+            return false;
         }
         self.finish_successions(state);
         let mut choice = Choice {
@@ -375,6 +359,7 @@ impl Inner {
             secret,
             known: self,
             orders: BTreeMap::new(),
+            with_orders: NodesByAgent::default(),
             chosen: BTreeMap::new(),
             promised: BTreeMap::new(),
             measured: BTreeMap::new(),
@@ -383,7 +368,10 @@ impl Inner {
         let has_postponed: bool = choice.order_all();
         choice.spread();
         let previous = choice.order_previous();
-        for (keeper, order) in self.last_updates(state, secret) {
+        let last_updates = self.last_updates(state, secret);
+        let is_waiting = has_postponed || !previous.is_empty() || !last_updates.is_empty();
+        for (keeper, agent, order) in last_updates {
+            choice.with_orders.add(&agent, keeper);
             choice.orders.entry(keeper).or_default().push(order);
         }
         let mut called = BTreeSet::new();
@@ -403,14 +391,16 @@ impl Inner {
         let nodes: BTreeSet<NodeId> =
             self.orders.keys().chain(choice.orders.keys()).copied().collect();
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
-        let Choice { orders, chosen, measured, too_large, .. } = choice;
+        let Choice { orders, with_orders, chosen, measured, too_large, .. } = choice;
         self.succession.note_choice(chosen, previous);
         self.orders = orders;
+        self.with_orders = with_orders;
         self.burst.note_choice(state, has_postponed);
         self.rooms.measured = measured;
         self.rooms.too_large = too_large;
         called.extend(self.rooms.urgent_nodes(state));
         called.extend(self.name_keepers(state));
-        called
+        called.iter().for_each(|node| self.calls.entry(*node).or_default().notify_one());
+        !is_waiting && called.is_empty() && self.rooms.measured.is_empty()
     }
 }

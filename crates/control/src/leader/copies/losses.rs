@@ -72,7 +72,7 @@ mod tests {
         let copies = Copies::default();
         let nodes = [NodeId(1), NodeId(2)];
         let awaited = || nodes.map(|node| copies.inner().is_awaited(node));
-        nodes.iter().for_each(|node| copies.report(*node, Vec::new()));
+        assert!(nodes.iter().all(|node| copies.report(*node, Vec::new())));
         copies.first_report().await;
         assert_eq!(awaited(), [false, false]);
 

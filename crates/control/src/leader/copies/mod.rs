@@ -12,12 +12,13 @@
 //! `on_demand.rs` names the keepers to the nodes of their agents, and `succession.rs` replaces a
 //! keeper without a gap.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
-//! `losses.rs` awaits new reports after a loss.
+//! `losses.rs` awaits new reports after a loss, and `index.rs` finds the nodes of an agent.
 //! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
 
 mod bursts;
 mod handover;
 mod histories;
+mod index;
 mod keepers;
 mod losses;
 mod on_demand;
@@ -42,24 +43,28 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
+use futures::FutureExt;
 use tokio::{
     sync::{Notify, watch},
-    time::Instant,
+    time::{Instant, sleep},
 };
 
 use self::{
     histories::NodeHistories,
+    index::NodesByAgent,
     keepers::{is_up, source},
+    on_demand::Arrivals,
     wishes::Wish,
 };
 pub use self::{keepers::home_source, readers::ReadPermit};
-use super::Leader;
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
-/// Pause between two looks for agents without a copy.
+/// Pause between two looks while the choice of keepers waits for something.
 const LOOK: Duration = Duration::from_secs(1);
-/// In a large cluster the pause is this many times as long as a look, because a look blocks apply.
-const PAUSE_PER_LOOK: u32 = 20;
-/// Limit of that longer pause, because the acknowledgements of a new agent wait for its keeper.
+/// Longest pause in a large cluster, because a new agent's acknowledgements wait for its keeper.
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Pause between two calls to a host that makes a copy for a planned move.
 const WISH_PAUSE: Duration = Duration::from_millis(200);
@@ -101,10 +106,24 @@ struct Reported {
     homes: BTreeMap<AgentId, Vec<HomeReport>>,
 }
 
+impl Reported {
+    /// Returns the facts that stay the same from one round of a copy to the next.
+    fn outline(&self) -> impl Iterator<Item = (&AgentId, u32, u64, [bool; 3])> {
+        self.homes.iter().flat_map(|(id, reports)| {
+            let flags = |it: &HomeReport| [it.is_copy, it.r#final, it.problem.is_empty()];
+            reports.iter().map(move |it| (id, it.uid, it.generation, flags(it)))
+        })
+    }
+}
+
 #[derive(Default)]
 struct Inner {
     hosts: BTreeMap<NodeId, Reported>,
+    /// The nodes in `hosts` that report files of each name.
+    with_files: NodesByAgent,
     histories: BTreeMap<NodeId, NodeHistories>,
+    /// The nodes in `histories` that report earlier states of each name.
+    with_states: NodesByAgent,
     rooms: room::Rooms,
     burst: bursts::Burst,
     succession: succession::Succession,
@@ -112,6 +131,10 @@ struct Inner {
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
     orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    /// The nodes in `orders` that are to keep a copy of each name.
+    with_orders: NodesByAgent,
+    /// The agents on each node whose HOMEs had not arrived at the last look.
+    arriving: BTreeMap<NodeId, Vec<AgentId>>,
     /// Keepers of the HOMEs on each node.
     keepers: BTreeMap<NodeId, Keepers>,
     readers: readers::Readers,
@@ -133,6 +156,8 @@ pub struct Copies {
     first: Notify,
     /// Signals that acknowledgements or a planned move wait for a new keeper.
     keeper_needed: Notify,
+    /// Signals news about room, earlier states or balance, for which no caller waits.
+    look_needed: Notify,
     /// Signals that planned moves wait for further rounds of their copies.
     rounds_needed: Notify,
 }
@@ -144,6 +169,7 @@ impl Default for Copies {
             reports: watch::Sender::new(0),
             first: Notify::new(),
             keeper_needed: Notify::new(),
+            look_needed: Notify::new(),
             rounds_needed: Notify::new(),
         }
     }
@@ -164,7 +190,8 @@ impl Inner {
 
     /// Like [`Inner::of`], with the files of earlier agents of the same name.
     fn of_name<'a>(&'a self, agent: &'a AgentId) -> impl Iterator<Item = Found> + 'a {
-        self.hosts.iter().flat_map(move |(node, reported)| {
+        self.with_files.of(agent).iter().flat_map(move |node| {
+            let reported = &self.hosts[node];
             reported.homes.get(agent).into_iter().flatten().map(move |report| {
                 let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let age_ms = report.age_ms.saturating_add(passed);
@@ -188,7 +215,9 @@ impl Copies {
     pub(crate) fn forget_node(&self, node: NodeId) {
         let mut inner = self.inner();
         inner.note_stranded(node);
-        inner.hosts.remove(&node);
+        if let Some(last) = inner.hosts.remove(&node) {
+            inner.with_files.update(node, &last.homes, &BTreeMap::new());
+        }
         inner.awaited.remove(&node);
     }
 
@@ -218,10 +247,15 @@ impl Copies {
         let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);
         let mut others = state.nodes().values().filter(is_other);
         others.find(|node| node.schedulable != fleet_core::Schedulable::Draining)?;
-        let key = Some(agent_key(&agent.id));
-        let inner = self.inner();
-        let keepers = inner.orders.iter().filter(|(_, all)| all.iter().any(|it| it.agent == key));
-        Some(keepers.map(|(node, _)| *node).filter(|node| *node != home).collect())
+        Some(
+            self.inner()
+                .with_orders
+                .of(&agent.id)
+                .iter()
+                .copied()
+                .filter(|it| *it != home)
+                .collect(),
+        )
     }
 
     /// Lets the leader call a host at once.
@@ -229,8 +263,8 @@ impl Copies {
         self.calls(node).notify_one();
     }
 
-    /// Stores the report of a host.
-    pub(super) fn report(&self, node: NodeId, reports: Vec<HomeReport>) {
+    /// Stores the report of a host. Returns whether more than ages and sizes has changed.
+    pub(super) fn report(&self, node: NodeId, reports: Vec<HomeReport>) -> bool {
         let mut homes: BTreeMap<AgentId, Vec<HomeReport>> = BTreeMap::new();
         for report in reports {
             let key = report.agent.clone().unwrap_or_default();
@@ -239,12 +273,32 @@ impl Copies {
             }
         }
         let reported = Reported { at: Instant::now(), is_outdated: false, homes };
-        let last = self.inner().hosts.insert(node, reported);
-        self.inner().note_rounds(node);
+        let mut inner = self.inner();
+        let last = inner.hosts.remove(&node);
+        let is_news = last.as_ref().is_none_or(|last| last.outline().ne(reported.outline()));
+        let none = BTreeMap::new();
+        inner.with_files.update(node, last.as_ref().map_or(&none, |it| &it.homes), &reported.homes);
+        inner.hosts.insert(node, reported);
+        inner.note_rounds(node);
+        drop(inner);
         self.reports.send_modify(|count| *count += 1);
         if last.is_none_or(|it| it.is_outdated) {
             self.first.notify_one();
         }
+        is_news
+    }
+
+    /// Returns whether a node has reported no files, and is to keep no copy.
+    pub(super) fn has_nothing_on(&self, node: NodeId) -> bool {
+        let inner = self.inner();
+        inner.hosts.get(&node).is_some_and(|it| it.homes.is_empty())
+            && inner.histories.get(&node).is_none_or(|it| it.states.is_empty())
+            && !inner.orders.contains_key(&node)
+    }
+
+    /// Returns whether a node is up and has reported within `age_max`.
+    pub(super) fn has_reported(&self, state: &State, node: NodeId, age_max: Duration) -> bool {
+        self.inner().has_reported(state, node, age_max)
     }
 
     /// Returns when a host has reported for the first time, or for the first time since a loss.
@@ -331,7 +385,9 @@ impl Copies {
         };
         let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
         let copies = homes.filter(|(_, reports)| reports.iter().any(|report| report.is_copy));
-        copies.map(|(id, _)| id).filter(is_superseded).map(agent_key).collect()
+        let on_three_nodes =
+            copies.map(|(id, _)| id).filter(|id| inner.with_files.of(id).len() > 2);
+        on_three_nodes.filter(is_superseded).map(agent_key).collect()
     }
 
     /// Counts the agents that have left a node, while their new nodes still fetch the HOMEs from
@@ -355,8 +411,8 @@ impl Copies {
         for reported in inner.hosts.values() {
             let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
             for (agent, reports) in &reported.homes {
-                let uid = state.agent(agent).map(|agent| agent.uid);
-                for copy in reports.iter().filter(|it| it.is_copy && Some(it.uid) == uid) {
+                let uid = || state.agent(agent).map(|agent| agent.uid);
+                for copy in reports.iter().filter(|it| it.is_copy && Some(it.uid) == uid()) {
                     let age_ms = copy.age_ms.saturating_add(passed);
                     let known = newest.entry(agent).or_insert((copy.generation, age_ms));
                     if (copy.generation, u64::MAX - age_ms) > (known.0, u64::MAX - known.1) {
@@ -405,30 +461,34 @@ impl Copies {
     }
 }
 
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("copies of HOMEs", &[Topic::Nodes, Topic::Agents, Topic::Fleets, Topic::Homes])
+        .with_pause(WISH_PAUSE)
+        .stretched(20, LOOK_PAUSE_MAX);
+
 /// Chooses the nodes that keep copies, for as long as this node leads.
-pub(super) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("copies of HOMEs");
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
+    let Leader { raft, copies, agent_token_key, .. } = &leader;
     loop {
-        pulse.beat();
-        let began: Instant = Instant::now();
-        let has_wishes = leader.raft.rules() >= RULES_OF_HOME_COPIES && {
-            let secret = &leader.agent_token_key;
-            let called = leader.raft.read(|state| leader.copies.inner().choose(state, secret));
-            called.iter().for_each(|node| leader.copies.calls(*node).notify_one());
-            !leader.copies.inner().wishes.is_empty()
-        };
+        let is_settled = raft.rules() >= RULES_OF_HOME_COPIES
+            && raft.read(|state| copies.inner().choose(state, agent_token_key));
+        let has_wishes = !copies.inner().wishes.is_empty();
         if has_wishes {
-            leader.copies.rounds_needed.notify_one();
+            copies.rounds_needed.notify_one();
         }
-        let has_arrivals: bool =
-            leader.raft.read(|state| leader.copies.inner().ask_for_arrivals(state));
-        if !has_wishes && !has_arrivals {
-            let pause: Duration = (began.elapsed() * PAUSE_PER_LOOK)
-                .clamp(LOOK, LOOK_PAUSE_MAX)
-                .saturating_sub(WISH_PAUSE);
-            // The timeout is the usual end of this wait.
-            let _ = tokio::time::timeout(pause, leader.copies.keeper_needed.notified()).await;
-        }
-        tokio::time::sleep(WISH_PAUSE).await;
+        let next = match raft.read(|state| copies.inner().ask_for_arrivals(state)) {
+            _ if has_wishes => Next::Deadline(WISH_PAUSE),
+            Arrivals::Imminent => Next::Deadline(WISH_PAUSE),
+            Arrivals::Late => Next::Poll(LOOK),
+            Arrivals::None => Next::poll_if(!is_settled, LOOK),
+        };
+        let pause = duty.pause().max(LOOK);
+        let signal = async {
+            tokio::select! {
+                () = sleep(WISH_PAUSE).then(|()| copies.keeper_needed.notified()) => {}
+                () = sleep(pause).then(|()| copies.look_needed.notified()) => {}
+            }
+        };
+        duty.rest_or(next, signal).await;
     }
 }

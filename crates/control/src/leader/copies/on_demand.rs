@@ -24,6 +24,15 @@ const ARRIVAL_MS: u64 = 5_000;
 /// Time for which the leader remembers that a lost node had acknowledgements without a copy.
 const STRANDED_KEPT: Duration = Duration::from_secs(3_600);
 
+/// The most urgent of the HOMEs that are on their way.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Arrivals {
+    None,
+    Late,
+    /// A HOME is likely to arrive at any moment.
+    Imminent,
+}
+
 /// A HOME on a lost node, with acknowledged messages that no copy has.
 pub(super) struct Stranded {
     node: NodeId,
@@ -85,20 +94,25 @@ impl Inner {
     }
 
     /// Asks for reports on the HOMEs that are on their way, because an agent gets a keeper only
-    /// after its HOME has arrived. Returns whether an arrival is likely at any moment.
-    pub(super) fn ask_for_arrivals(&self, state: &State) -> bool {
+    /// after its HOME has arrived.
+    pub(super) fn ask_for_arrivals(&mut self, state: &State) -> Arrivals {
         let now: Timestamp = clock::now();
-        let is_awaited = |it: &Agent| !self.has_arrived(it) && source(state, it).is_some();
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
-        let mut is_likely: bool = false;
-        for placement in
-            state.agents().values().filter(|it| is_awaited(it)).flat_map(|it| &it.placement)
-        {
-            nodes.insert(placement.node);
-            is_likely |= now < placement.placed.plus_ms(ARRIVAL_MS);
+        let mut arrivals = Arrivals::None;
+        self.arriving.clear();
+        for agent in state.agents().values() {
+            let awaited = agent.placement.as_ref().filter(|_| !self.has_arrived(agent));
+            let Some(placement) = awaited else { continue };
+            self.arriving.entry(placement.node).or_default().push(agent.id.clone());
+            if source(state, agent).is_some() {
+                nodes.insert(placement.node);
+                let is_recent = now < placement.placed.plus_ms(ARRIVAL_MS);
+                arrivals =
+                    arrivals.max(if is_recent { Arrivals::Imminent } else { Arrivals::Late });
+            }
         }
         nodes.into_iter().for_each(|node| self.call(node));
-        is_likely
+        arrivals
     }
 }
 

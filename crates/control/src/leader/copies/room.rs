@@ -104,7 +104,7 @@ impl Rooms {
 
 impl Inner {
     /// Returns whether a node is up and has reported within `age_max`.
-    fn has_reported(&self, state: &State, node: NodeId, age_max: Duration) -> bool {
+    pub(super) fn has_reported(&self, state: &State, node: NodeId, age_max: Duration) -> bool {
         is_up(state, node) && self.hosts.get(&node).is_some_and(|it| it.at.elapsed() <= age_max)
     }
 
@@ -132,8 +132,9 @@ impl Inner {
             let is_periodic: bool =
                 ["hourly-", "daily-"].iter().any(|it| point.name.starts_with(it));
             let retains = |other: &&NodeId| !(is_periodic && former.contains(other));
-            self.histories
-                .keys()
+            self.with_states
+                .of(&agent.id)
+                .iter()
                 .filter(retains)
                 .filter(|other| self.is_witness(state, **other, node))
                 .any(|other| {
@@ -178,8 +179,7 @@ impl Inner {
 
     /// Returns whether a node is to keep a copy of an agent's HOME.
     pub(super) fn is_ordered(&self, node: NodeId, agent: &AgentId) -> bool {
-        let key: Option<fleet_proto::host::AgentKey> = Some(agent_key(agent));
-        self.orders.get(&node).is_some_and(|all| all.iter().any(|it| it.agent == key))
+        self.with_orders.of(agent).contains(&node)
     }
 }
 
@@ -188,7 +188,10 @@ impl Copies {
     pub(in crate::leader) fn report_room(&self, node: NodeId, room: Option<DiskRoom>) {
         let rooms: &mut Rooms = &mut self.inner().rooms;
         rooms.since.get_or_insert_with(Instant::now);
-        rooms.reports.remove(&node);
+        let is_short = |it: &DiskRoom| it.wants_room || it.refuses_states || !it.refused.is_empty();
+        if rooms.reports.remove(&node).iter().chain(&room).any(is_short) {
+            self.look_needed.notify_one();
+        }
         rooms.reports.extend(room.map(|room| (node, room)));
     }
 

@@ -119,6 +119,10 @@ impl Inner {
 impl Copies {
     /// Lets the next choice of keepers move a few copies for balance.
     pub(in crate::leader) fn allow_spreading(&self) {
-        self.inner().succession.may_spread = true;
+        let succession = &mut self.inner().succession;
+        succession.may_spread = true;
+        if succession.free_moves() > 0 {
+            self.look_needed.notify_one();
+        }
     }
 }

@@ -20,19 +20,27 @@ use tokio::sync::{
     watch,
 };
 
-use crate::leader::{GATHER, Leader};
+use crate::leader::{
+    GATHER, Leader,
+    driver::{Duty, Next, Rhythm},
+};
+
+pub(super) const RHYTHM: Rhythm = Rhythm::new("orders for hosts", &[]);
 
 /// Changed records that a session has not processed yet.
 #[derive(Default)]
 pub(super) struct ChangeQueue {
     keys: Mutex<BTreeSet<Key>>,
     added: Notify,
+    /// Gives the same signal to the exchange of model routes.
+    pub(super) for_routes: Notify,
 }
 
 impl ChangeQueue {
     fn post(&self, keys: Vec<Key>) {
         self.keys.lock().expect("no holder panics").extend(keys);
         self.added.notify_one();
+        self.for_routes.notify_one();
     }
 
     /// Returns the records that changed since the last call.
@@ -52,12 +60,19 @@ pub(super) struct ChangeRouter {
     members: watch::Sender<Vec<Member>>,
     /// Changes when nodes may have been removed.
     removals: watch::Sender<()>,
+    /// The settings of assignments, and whether certificates are ended.
+    settings: watch::Sender<([bool; 2], bool)>,
 }
 
 /// Returns the voters, through which hosts reach the cluster.
 pub(in crate::leader) fn members(state: &State) -> Vec<Member> {
     let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
     voters.map(|node| voter(node.id, &node.address)).collect()
+}
+
+/// Returns the settings of the cluster that assignments carry.
+pub(super) fn settings(state: &State) -> [bool; 2] {
+    [state.separates_fleets(), state.compatibility().swap_beside_limit]
 }
 
 /// Returns the node of every placed agent.
@@ -122,9 +137,12 @@ fn add_rerouted(state: &State, known: &mut Providers, keys: &mut BTreeSet<Key>) 
     }
 }
 
-/// Returns whether a record only tells of the past, so that no host needs the record.
-fn is_history(key: &Key) -> bool {
-    matches!(key, Key::Event(_) | Key::Audit(_) | Key::Request(_))
+/// Returns whether orders for a host may follow from a record.
+fn may_concern_hosts(key: &Key) -> bool {
+    matches!(
+        key,
+        Key::Agent(_) | Key::Node(_) | Key::Fleet(_) | Key::Secret(..) | Key::Quarantine(..)
+    )
 }
 
 /// Returns the keys of all records that may concern a host.
@@ -143,6 +161,7 @@ impl ChangeRouter {
             queues: Mutex::default(),
             members: watch::channel(Vec::new()).0,
             removals: watch::channel(()).0,
+            settings: watch::Sender::default(),
         }
     }
 
@@ -166,6 +185,16 @@ impl ChangeRouter {
     /// Returns a receiver that changes when nodes may have been removed.
     pub(super) fn removals(&self) -> watch::Receiver<()> {
         self.removals.subscribe()
+    }
+
+    /// Returns a receiver that changes with the settings of the cluster that all hosts get.
+    pub(super) fn settings(&self) -> watch::Receiver<([bool; 2], bool)> {
+        self.settings.subscribe()
+    }
+
+    fn note_settings(&self, state: &State) {
+        let now = (settings(state), state.certificates_ended().is_some());
+        self.settings.send_if_modified(|before| std::mem::replace(before, now) != now);
     }
 
     fn post(&self, node: NodeId, keys: Vec<Key>) {
@@ -214,6 +243,7 @@ impl ChangeRouter {
                     }
                 }
                 Key::Node(id) => {
+                    add(*id, key);
                     if !state.nodes().contains_key(id) {
                         self.removals.send_replace(());
                     }
@@ -232,14 +262,16 @@ impl ChangeRouter {
     }
 
     /// Delivers changes for as long as Raft runs.
-    pub(super) async fn run(self: Arc<Self>, leader: Leader) {
+    pub(super) async fn run(self: Arc<Self>, leader: Leader, mut duty: Duty) {
         let mut changes = leader.raft.changes();
         let (mut placed, first) = leader.raft.read(|state| (places(state), members(state)));
         self.members.send_replace(first);
         let mut known_callers = leader.raft.read(callers);
         let mut known_providers: Providers = leader.raft.read(providers);
         loop {
-            let mut next = match changes.recv().await {
+            leader.raft.read(|state| self.note_settings(state));
+            let Some(received) = duty.rest_or(Next::Change, changes.recv()).await else { continue };
+            let mut next = match received {
                 Ok(changed) => Ok(changed),
                 Err(RecvError::Lagged(count)) => Err(TryRecvError::Lagged(count)),
                 Err(RecvError::Closed) => return,
@@ -250,7 +282,7 @@ impl ChangeRouter {
             loop {
                 match next {
                     Ok(changed) => {
-                        keys.extend(changed.iter().filter(|it| !is_history(it)).cloned())
+                        keys.extend(changed.iter().filter(|it| may_concern_hosts(it)).cloned())
                     }
                     Err(TryRecvError::Lagged(_)) => has_lagged = true,
                     Err(TryRecvError::Empty | TryRecvError::Closed) => break,

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Agent, scheduler::healing::Signs};
+use fleet_core::{Agent, State, scheduler::healing::Signs};
 use fleet_proto::{
     host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
     v1::{AgentLoad, NodeMemory},
@@ -15,8 +15,20 @@ use fleet_types::{AgentId, NodeId};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
+use crate::leader::{Leader, driver::Topic};
+
 /// Pause between two measurements of a host.
 const PAUSE: Duration = Duration::from_secs(5);
+/// Pause between two calls to a vacant host.
+pub(super) const VACANT_PAUSE: Duration = Duration::from_secs(30);
+
+/// Returns whether a node of a large cluster has neither agents nor files, and is sound.
+pub(super) fn is_vacant(leader: &Leader, state: &State, node: NodeId) -> bool {
+    Leader::is_large(state)
+        && state.placed_on(node).len() == 0
+        && state.nodes().get(&node).is_some_and(|it| it.health.conditions.is_empty())
+        && leader.copies.has_nothing_on(node)
+}
 
 /// The latest measurement of a host.
 struct NodeLoad {
@@ -126,8 +138,9 @@ impl Drop for Measured<'_> {
 }
 
 /// Keeps the measurement of a host current. Never returns.
-pub(super) async fn run(loads: &Loads, node: NodeId, channel: Channel) -> ! {
+pub(super) async fn run(leader: &Leader, node: NodeId, channel: Channel) -> ! {
     let mut client = MachineServiceClient::new(channel);
+    let loads = &leader.observed.loads;
     let _measured = Measured(loads, node);
     loop {
         match client.read_load(ReadLoadRequest {}).await {
@@ -135,6 +148,14 @@ pub(super) async fn run(loads: &Loads, node: NodeId, channel: Channel) -> ! {
             // A host of an earlier release measures nothing.
             Err(_) => drop(loads.all().remove(&node)),
         }
+        let mut latest = Instant::now() + VACANT_PAUSE;
+        if loads.disk_signs(node).is_some_and(|signs| signs.are_suspicious()) {
+            leader.driver.wake(&[Topic::Signs]);
+            latest = Instant::now();
+        }
         tokio::time::sleep(PAUSE).await;
+        while Instant::now() < latest && leader.raft.read(|state| is_vacant(leader, state, node)) {
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 }

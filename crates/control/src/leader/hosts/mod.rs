@@ -25,29 +25,29 @@ mod session;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use fleet_core::{Key, NodeStatus};
+use fleet_core::NodeStatus;
 use fleet_types::{Epoch, NodeId};
 use tokio::task::JoinSet;
 
 use self::{changes::ChangeRouter, session::Session};
-use super::{GATHER, Leader};
-
-/// Longest pause between two checks for hosts that registered or were fenced.
-const POLL: Duration = Duration::from_millis(500);
+use super::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
 /// The epoch and the address of a host. A session ends when either changes.
 type Place = (Epoch, String);
 
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("sessions with hosts", &[Topic::Nodes]).stretched(20, Duration::from_millis(500));
+
 /// Keeps a session with every registered host.
-pub(super) async fn run(leader: Leader, term: u64) {
+pub(super) async fn run(leader: Leader, mut duty: Duty, term: u64) {
     let mut sessions: BTreeMap<NodeId, (Place, tokio::task::AbortHandle)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     let router = Arc::new(ChangeRouter::new());
-    tasks.spawn(router.clone().run(leader.clone()));
-    let mut changes = leader.raft.changes();
-    let pulse = leader.watchdog.watch("sessions with hosts");
+    leader.start(&mut tasks, changes::RHYTHM, |leader, duty| router.clone().run(leader, duty));
     loop {
-        pulse.beat();
         let hosts: BTreeMap<NodeId, Place> = leader.raft.read(|state| {
             let active = state.nodes().values().filter(|n| n.status == NodeStatus::Active);
             active.map(|n| (n.id, (n.epoch, n.address.peer.clone()))).collect()
@@ -77,20 +77,13 @@ pub(super) async fn run(leader: Leader, term: u64) {
                     changes: router.open(node),
                     members: router.members(),
                     removals: router.removals(),
+                    settings: router.settings(),
                 };
                 ((epoch, address.clone()), tasks.spawn(session.run(address)))
             });
         }
         while tasks.try_join_next().is_some() {}
-        // After a lag, check the nodes too, because a missed change may have concerned one.
-        let node_changed = async {
-            let is_node = |key: &Key| matches!(key, Key::Node(_));
-            while let Ok(keys) = changes.recv().await
-                && !keys.iter().any(is_node)
-            {}
-        };
-        let _ = tokio::time::timeout(POLL, node_changed).await;
-        tokio::time::sleep(GATHER).await;
+        duty.rest(Next::Change).await;
     }
 }
 

@@ -24,7 +24,9 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, NodeId, SecretName};
 use tonic::{Status, transport::Channel};
 
-use crate::{auth::sealing::open, leader::Leader};
+use super::changes::ChangeQueue;
+use crate::auth::sealing::open;
+use crate::leader::{Leader, driver::FULL_PASS};
 
 /// Pause between two exchanges with a host. A fleet can exceed its budget by the calls that begin
 /// on other nodes within two such pauses.
@@ -68,6 +70,8 @@ struct Exchange<'a> {
     sent: Option<SetRoutesRequest>,
     /// True if the host has counted, or may count, because it has had routes.
     counts: bool,
+    /// The log index, the version of the meters and the minute from which `sent` follows.
+    basis: [u64; 3],
 }
 
 impl Exchange<'_> {
@@ -163,6 +167,12 @@ impl Exchange<'_> {
         if self.sent.is_none() || self.counts {
             self.read_counters().await?;
         }
+        let index = *self.leader.raft.applied_index().borrow();
+        // A new day begins with a new minute.
+        let basis = [index, self.leader.meters.version(), clock::now().0 / 60_000];
+        if std::mem::replace(&mut self.basis, basis) == basis && self.sent.is_some() {
+            return Ok(());
+        }
         let routes = self.leader.raft.read(|state| self.routes(state));
         self.counts |= !routes.fleets.is_empty();
         if self.sent.as_ref() != Some(&routes) {
@@ -175,7 +185,12 @@ impl Exchange<'_> {
 }
 
 /// Keeps the routes of a host current. Never returns.
-pub(super) async fn run(leader: &Leader, channel: Channel, addressee: Addressee) -> ! {
+pub(super) async fn run(
+    leader: &Leader,
+    channel: Channel,
+    addressee: Addressee,
+    changes: &ChangeQueue,
+) -> ! {
     let client = ModelEntryServiceClient::new(channel);
     let mut exchange =
         Exchange { leader, client, addressee, read: (0, 0), sent: None, counts: false };
@@ -185,11 +200,17 @@ pub(super) async fn run(leader: &Leader, channel: Channel, addressee: Addressee)
         report.is_some_and(|report| report.rules >= RULES_OF_MODELS)
     };
     loop {
-        if leader.raft.read(knows_models)
-            && let Err(status) = exchange.step().await
-        {
+        let is_capable = exchange.sent.is_some() || leader.raft.read(knows_models);
+        if is_capable && let Err(status) = exchange.step().await {
             tracing::debug!(node.id = node.0, %status, "a host did not get its model routes");
         }
         tokio::time::sleep(PAUSE).await;
+        let has_work = exchange.counts
+            || exchange.sent.is_none()
+            || leader.raft.read(|state| state.placed_on(node).len() > 0);
+        if !is_capable || !has_work {
+            // A timeout and a change are both reasons to look again.
+            let _ = tokio::time::timeout(FULL_PASS, changes.for_routes.notified()).await;
+        }
     }
 }

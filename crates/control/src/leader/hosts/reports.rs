@@ -2,7 +2,7 @@
 //!
 //! Most reports stay in the leader's memory. Only a report that changes a decision, or that
 //! operators must be able to read later, becomes a command. A command may fail, for example
-//! because a voter is slow, so [`Session::retry_records`] looks for missing records once a second.
+//! because a voter is slow, so [`Session::retry_records`] looks for missing records later.
 
 use std::collections::BTreeSet;
 
@@ -287,17 +287,18 @@ impl Session {
     }
 
     /// Records which versions of runtimes the node has, once every voter can read such entries.
-    pub(super) async fn record_installed(&self, installed: &InstalledRuntimes) {
+    /// Returns whether the state still lacks them.
+    pub(super) async fn record_installed(&self, installed: &InstalledRuntimes) -> bool {
         let is_new = |state: &State| {
             let node = state.nodes().get(&self.node);
             node.is_some_and(|node| are_versions_new(node, installed))
         };
         if !self.leader.raft.read(is_new) {
-            return;
+            return false;
         }
         let (node, epoch, installed) = (self.node, self.epoch, installed.clone());
         let report = ReportVersions { node, epoch, installed, running: Vec::new() };
-        self.record(Operation::ReportVersions(report), SMALL, "the versions of runtimes").await;
+        !self.record(Operation::ReportVersions(report), SMALL, "the versions of runtimes").await
     }
 
     /// Releases quarantined ports that no program uses any more.
@@ -318,10 +319,17 @@ impl Session {
         }
     }
 
-    /// Tries again to record reports that are not in the state yet.
-    pub(super) async fn retry_records(&self, sent: &BTreeSet<AgentId>) {
+    /// Tries again to record reports that are not in the state yet. Returns whether there were any.
+    pub(super) async fn retry_records(
+        &self,
+        sent: &BTreeSet<AgentId>,
+        unused: &[PortBlock],
+        installed: &InstalledRuntimes,
+    ) -> bool {
         let overdue: Vec<Observation> = self.leader.raft.read(|state| {
-            let look = |agent| {
+            let look = |agent: &Agent| {
+                let must_stop = agent.lifecycle == Lifecycle::Deleting
+                    || agent.placement.as_ref().is_some_and(|it| it.evicting);
                 let is_parked = |o: &Observation| {
                     o.state() == AgentState::CrashLooping
                         && is_parked_anew(state, agent, self.node, Revision(o.revision))
@@ -329,7 +337,11 @@ impl Session {
                 let is_overdue = |o: &Observation| {
                     let told = !o.ports_taken.is_empty() || !o.double_run.is_empty();
                     let is_new = self.new_version(agent, o).is_some();
-                    is_new || o.gone || told || is_parked(o) || self.new_restart(agent, o).is_some()
+                    is_new
+                        || (o.gone && must_stop)
+                        || told
+                        || is_parked(o)
+                        || self.new_restart(agent, o).is_some()
                 };
                 self.leader
                     .observed
@@ -339,5 +351,7 @@ impl Session {
             sent.iter().filter_map(|id| look(state.agent(id)?)).collect()
         });
         self.record_reports(&overdue).await;
+        self.release_ports(unused).await;
+        self.record_installed(installed).await || !overdue.is_empty() || !unused.is_empty()
     }
 }

@@ -10,6 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::take,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -17,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::connect_node;
+use fleet_client::{connect_node, connect_with_rare_pings};
 use fleet_core::{
     Agent, Desired, Fleet, InstalledRuntimes, Key, Lifecycle, RULES_OF_HOME_COPIES, Record, Role,
     State,
@@ -33,28 +34,36 @@ use fleet_proto::{
     host::{
         Addressee, AgentSecrets, AssignRequest, Assignment, Keepers, Nodes, Observation,
         Quarantined, SyncHomesRequest, SyncHomesResponse, WatchObservedRequest,
-        agent_host_service_client::AgentHostServiceClient,
+        WatchObservedResponse, agent_host_service_client::AgentHostServiceClient,
     },
     v1::{self, Member},
 };
 use fleet_types::{AgentId, Epoch, NodeId, SecretName, limits};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, Interval, sleep_until},
+};
 use tonic::{Code, Status, transport::Channel};
 
 use super::{
-    changes::{ChangeQueue, members},
+    changes::{ChangeQueue, members, settings},
     files::{SentFiles, add_environment},
     first_agent::skips_test,
-    models,
+    loads, models,
     needs::track_starts,
     observations::is_about,
 };
 use crate::{
     auth::{sealing::open, secrets::agent_token},
-    leader::{Leader, copies::home_source},
+    leader::{
+        Leader,
+        copies::home_source,
+        driver::{FULL_PASS, Topic},
+    },
 };
 
-/// Pause between two searches for reports that are not recorded in the state yet.
+/// Time after a change at which the session looks for reports that the state lacks, and for other
+/// open work. The look is repeated until nothing is open.
 const RETRY_RECORDS: Duration = Duration::from_secs(1);
 /// Pause between two reports on HOMEs and copies.
 const HOMES_PAUSE: Duration = Duration::from_secs(5);
@@ -75,6 +84,8 @@ pub(super) struct Session {
     pub(super) members: watch::Receiver<Vec<Member>>,
     /// Changes when nodes may have been removed.
     pub(super) removals: watch::Receiver<()>,
+    /// Changes with the settings that all hosts get.
+    pub(super) settings: watch::Receiver<([bool; 2], bool)>,
 }
 
 /// Number of messages that this process has made for hosts. Each message carries its number, so
@@ -88,16 +99,32 @@ fn host_client(channel: Channel) -> AgentHostServiceClient<Channel> {
         .max_encoding_message_size(limits::ASSIGNMENT_BYTES_MAX)
 }
 
-/// Returns the settings of the cluster that assignments carry.
-fn settings(state: &State) -> [bool; 2] {
-    [state.separates_fleets(), state.compatibility().swap_beside_limit]
+/// Returns when the leader has to exchange orders and reports on HOMEs with a host.
+async fn homes_turn(leader: &Leader, node: NodeId, ticks: &mut Interval, called: &Notify) {
+    let is_needless = |state: &State| {
+        loads::is_vacant(leader, state, node)
+            && state.purges().is_empty()
+            && state.fleet_purges().next().is_none()
+            && leader.copies.has_reported(state, node, loads::VACANT_PAUSE)
+    };
+    loop {
+        tokio::select! {
+            () = called.notified() => return,
+            _ = ticks.tick() => if !leader.raft.read(is_needless) { return },
+        }
+    }
 }
 
 impl Session {
     /// Talks to the host for as long as the task runs. Returns only if the node's address is
     /// malformed.
     pub(super) async fn run(mut self, address: String) {
-        let Ok(channel) = connect_node(&self.leader.identity, self.node, &address) else {
+        let channel = if self.leader.raft.read(Leader::is_large) {
+            connect_with_rare_pings(&self.leader.identity, self.node, &address, false)
+        } else {
+            connect_node(&self.leader.identity, self.node, &address)
+        };
+        let Ok(channel) = channel else {
             tracing::error!(node.id = self.node.0, address, "the node's address is malformed");
             return;
         };
@@ -106,12 +133,13 @@ impl Session {
             let began = Instant::now();
             let leader = self.leader.clone();
             let node = self.node;
+            let changes = self.changes.clone();
             let addressee =
                 Addressee { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
             let ended = tokio::select! {
                 ended = self.exchange(channel.clone()) => ended,
-                never = models::run(&leader, channel.clone(), addressee) => never,
-                never = super::loads::run(&leader.observed.loads, node, channel.clone()) => never,
+                never = models::run(&leader, channel.clone(), addressee, &changes) => never,
+                never = loads::run(&leader, node, channel.clone()) => never,
             };
             if let Err(status) = ended {
                 tracing::debug!(node.id = self.node.0, %status, "session with a host ended");
@@ -141,10 +169,8 @@ impl Session {
         // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving
         // would fetch its HOME from a node that no longer has the HOME.
         self.sync_homes(&mut client).await?;
-        let watch =
-            WatchObservedRequest { term: self.term, node_id: self.node.0, epoch: self.epoch.0 };
-        let mut reports = client.watch_observed(watch).await?.into_inner();
-        let mut retry = tokio::time::interval(RETRY_RECORDS);
+        let mut reports = client.watch_observed(self.watch_request()).await?.into_inner();
+        let mut check = Instant::now();
         let mut homes_due = tokio::time::interval(HOMES_PAUSE);
         let homes_called = self.leader.copies.calls(self.node);
         let (mut unused, mut heard) = (Vec::new(), Some(BTreeSet::new()));
@@ -170,15 +196,13 @@ impl Session {
                     client.assign(AssignRequest { nodes, ..self.request() }).await?;
                 }
                 report = reports.message() => {
-                    let Some(report) = report? else { return Ok(()) };
+                    let Some(mut report) = report? else { return Ok(()) };
                     self.store(&report.observations, &sent, &mut heard);
                     track_starts(&mut starting, &report.observations);
-                    self.leader.observed.note_paces(self.node, report.paces);
+                    self.leader.observed.note_paces(self.node, take(&mut report.paces));
                     self.record_reports(&report.observations).await;
                     if report.observations.is_empty() {
-                        self.leader.observed.note_channels(self.node, report.channels);
-                        self.leader.observed.note_tuning(self.node, report.tuning);
-                        self.leader.observed.note_definitions(self.node, report.definitions);
+                        self.note_installation(&mut report);
                         // The first empty report follows the reports on all agents of
                         // the host, so step 2 is complete.
                         if let Some(heard) = heard.take() {
@@ -191,18 +215,29 @@ impl Session {
                         self.record_installed(&installed).await;
                     }
                 }
-                _ = homes_due.tick() => self.sync_homes(&mut client).await?,
-                () = homes_called.notified() => self.sync_homes(&mut client).await?,
-                _ = retry.tick() => {
-                    self.send_standing(&mut client, &mut standing).await?;
-                    self.send_needs(&mut client, &starting).await?;
-                    self.retry_records(&sent).await;
-                    self.release_ports(&unused).await;
-                    self.record_installed(&installed).await;
+                Ok(()) = self.settings.changed() => {}
+                () = homes_turn(&self.leader, self.node, &mut homes_due, &homes_called) => {
+                    self.sync_homes(&mut client).await?;
+                    continue;
+                }
+                () = sleep_until(check) => {
+                    let mut is_open = self.send_standing(&mut client, &mut standing).await?;
+                    is_open |= self.send_needs(&mut client, &starting).await?;
+                    is_open |= self.retry_records(&sent, &unused, &installed).await;
+                    check = Instant::now() + if is_open { RETRY_RECORDS } else { FULL_PASS };
+                    continue;
                 }
             }
+            check = check.min(Instant::now() + RETRY_RECORDS);
         }
         Ok(())
+    }
+
+    /// Takes the facts about the node's runtimes out of a report.
+    fn note_installation(&self, report: &mut WatchObservedResponse) {
+        self.leader.observed.note_channels(self.node, take(&mut report.channels));
+        self.leader.observed.note_tuning(self.node, take(&mut report.tuning));
+        self.leader.observed.note_definitions(self.node, take(&mut report.definitions));
     }
 
     fn forget_changes(&mut self) {
@@ -211,25 +246,26 @@ impl Session {
         self.removals.mark_unchanged();
     }
 
-    /// Tells the host of the work that waits for its `starting` agents.
+    /// Tells the host of the work that waits for its `starting` agents. Returns whether any start.
     async fn send_needs(
         &self,
         client: &mut AgentHostServiceClient<Channel>,
         starting: &BTreeSet<AgentId>,
-    ) -> Result<(), Status> {
+    ) -> Result<bool, Status> {
         let needs = self.leader.raft.read(|state| self.needs(state, starting));
         if needs.iter().any(|need| need.waited_ms.is_some()) {
             client.assign(AssignRequest { needs, ..self.request() }).await?;
         }
-        Ok(())
+        Ok(!starting.is_empty())
     }
 
     /// Tells the host its role, and whether certificates are ended, if they differ from `sent`.
+    /// Returns whether a further role follows once Raft has removed the node.
     async fn send_standing(
         &self,
         client: &mut AgentHostServiceClient<Channel>,
         sent: &mut (i32, Option<bool>),
-    ) -> Result<(), Status> {
+    ) -> Result<bool, Status> {
         let now = self
             .leader
             .raft
@@ -239,7 +275,8 @@ impl Session {
             client.assign(AssignRequest { role, certificates_ended, ..self.request() }).await?;
             *sent = now;
         }
-        Ok(())
+        let wanted = self.leader.raft.read(|state| state.nodes().get(&self.node).map(|it| it.role));
+        Ok(wanted.is_some_and(|role| i32::from(convert::role(role)) != sent.0))
     }
 
     /// Tells the host which copies of HOMEs to keep, and stores its report on HOMEs and copies.
@@ -280,7 +317,9 @@ impl Session {
             copies.report_histories(self.node, histories);
         }
         copies.report_room(self.node, response.room);
-        self.leader.copies.report(self.node, response.homes);
+        if copies.report(self.node, response.homes) {
+            self.leader.driver.wake(&[Topic::Homes]);
+        }
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;
         if let Err(status) = self.confirm_fleets(&response.purged_fleets).await {
@@ -295,6 +334,10 @@ impl Session {
         // index after it has changed the state, so the list has every node up to that number.
         let last = *self.leader.raft.applied_index().borrow();
         Nodes { node_ids: state.nodes().keys().map(|node| node.0).collect(), last }
+    }
+
+    fn watch_request(&self) -> WatchObservedRequest {
+        WatchObservedRequest { term: self.term, node_id: self.node.0, epoch: self.epoch.0 }
     }
 
     fn request(&self) -> AssignRequest {
@@ -491,5 +534,6 @@ impl Session {
             .read(|state| observations.iter().filter_map(|o| current(state, o)).collect());
         heard.iter_mut().for_each(|heard| heard.extend(current.iter().map(|it| it.0.clone())));
         self.leader.observed.store(self.node, current, |id| !sent.contains(id));
+        self.leader.driver.wake(&[Topic::Reports]);
     }
 }

@@ -24,9 +24,11 @@ const WITNESSES_MAX: usize = 3;
 /// Returns the nodes that try `node`: the leader first, and then voters before workers.
 fn witnesses(leader: &Leader, node: NodeId) -> Vec<(NodeId, Client)> {
     let all = leader.links.probes.all();
-    let mut others: Vec<_> = all.iter().filter(|(id, _)| **id != node).collect();
-    others.sort_by_key(|(id, it)| (**id != leader.raft.id(), !it.is_voter));
-    others.iter().take(WITNESSES_MAX).map(|(id, it)| (**id, it.client.clone())).collect()
+    let own = leader.raft.id();
+    let rest = |is_voter| all.iter().filter(move |(id, it)| **id != own && it.is_voter == is_voter);
+    let ranked = all.get_key_value(&own).into_iter().chain(rest(true)).chain(rest(false));
+    let others = ranked.filter(|(id, _)| **id != node);
+    others.take(WITNESSES_MAX).map(|(id, it)| (*id, it.client.clone())).collect()
 }
 
 /// Returns none if the ports are open and the daemon is slow, because agents can cause that.
@@ -83,7 +85,7 @@ pub(super) async fn run(leader: &Leader, node: NodeId, address: &NodeAddress) {
             let have_failed = calls.values().all(|call| *call != Call::Works);
             leader.leases.reports.set_doubted(node, have_failed && leader.leases.is_renewed(node));
         }
-        leader.links.probes.update(node, |probed| probed.calls = calls);
+        leader.note_probe(node, |signs| signs.calls = calls);
         sleep(leader.links.probes.pause(PAUSE)).await;
     }
 }

@@ -11,6 +11,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::{Client, Leader};
+use crate::leader::driver::{Duty, Next, Rhythm};
 
 /// Longest wait for another voter to take over.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
@@ -50,16 +51,18 @@ async fn is_shut(leader: &Leader, limit: Duration) -> Option<bool> {
     Some(results.contains(&Some(false)) && !results.contains(&Some(true)))
 }
 
-pub(super) async fn run(leader: Leader) {
+pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("check of the lease port", &[]);
+
+pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let pause = Duration::from_millis(leader.timing.renew_ms / 2);
     loop {
-        sleep(pause).await;
-        if is_shut(&leader, pause).await == Some(true) {
+        duty.rest(Next::Deadline(pause)).await;
+        if duty.wait(Box::pin(is_shut(&leader, pause))).await == Some(true) {
             tracing::warn!(
                 "no voter reaches this leader's lease port, so another voter takes over"
             );
-            leader.raft.transfer_leadership(HANDOVER_MAX).await;
-            sleep(RETRY).await;
+            duty.wait(leader.raft.transfer_leadership(HANDOVER_MAX)).await;
+            duty.wait(sleep(RETRY)).await;
         }
     }
 }

@@ -6,7 +6,7 @@
 //! `lease_port.rs` acts on the one sign that cannot wait.
 
 mod calls;
-mod lease_port;
+pub(super) mod lease_port;
 mod providers;
 
 use std::{
@@ -15,27 +15,24 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::connect_with_small_packets;
+use fleet_client::{connect_with_rare_pings, connect_with_small_packets};
 use fleet_core::{
-    Node, NodeAddress, NodeStatus, Role, State,
-    rules::RULES_OF_SIGNS,
-    scheduler::healing::{Call, Check, Signs},
+    Node, NodeAddress, NodeStatus, Role, State, rules::RULES_OF_SIGNS, scheduler::healing::Signs,
 };
 use fleet_proto::host::machine_service_client::MachineServiceClient;
 use fleet_types::NodeId;
-use tokio::{
-    task::{AbortHandle, JoinSet},
-    time::sleep,
-};
+use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 
-use super::{Leader, Observed, links::Links};
+use super::{
+    Leader, NODES_AT_FULL_RATE, Observed,
+    driver::{Duty, Next, Rhythm, Topic},
+    links::Links,
+};
 use crate::lease::table::Leases;
 
-/// Pause between two checks whether nodes have come or gone.
+/// Shortest pause between two checks whether nodes have come or gone.
 const POLL: Duration = Duration::from_secs(1);
-/// Number of nodes beyond which the pauses between probes grow, so that the load stays the same.
-const NODES_AT_FULL_RATE: usize = 50;
 
 type Client = MachineServiceClient<Channel>;
 
@@ -46,8 +43,8 @@ struct Probed {
     /// Has small packets, so that even a leader with a wrong MTU gets answers.
     client: Client,
     task: AbortHandle,
-    calls: BTreeMap<NodeId, Call>,
-    providers: BTreeMap<String, Check>,
+    /// The results of calls and of providers.
+    signs: Signs,
 }
 
 /// The probed nodes.
@@ -59,8 +56,9 @@ impl Probes {
         self.0.lock().expect("no holder panics")
     }
 
-    fn update(&self, node: NodeId, change: impl FnOnce(&mut Probed)) {
-        self.all().entry(node).and_modify(change);
+    /// Returns whether a probe has failed, even of a node that does not renew its lease just now.
+    pub(super) fn are_suspicious(&self) -> bool {
+        self.all().values().any(|probed| probed.signs.are_suspicious())
     }
 
     /// Returns the pause between two probes of a node, which is `usual` in a small cluster.
@@ -85,8 +83,8 @@ impl Links {
             if leases.is_renewed(node)
                 && let Some(probed) = self.probes.all().get(&node)
             {
-                signs.calls.clone_from(&probed.calls);
-                signs.providers.clone_from(&probed.providers);
+                signs.calls.clone_from(&probed.signs.calls);
+                signs.providers.clone_from(&probed.signs.providers);
             }
             (node, signs)
         };
@@ -95,6 +93,16 @@ impl Links {
 }
 
 impl Leader {
+    /// Stores the result of a probe, and wakes the healing for a failure.
+    fn note_probe(&self, node: NodeId, change: impl FnOnce(&mut Signs)) {
+        if let Some(probed) = self.links.probes.all().get_mut(&node) {
+            change(&mut probed.signs);
+            if probed.signs.are_suspicious() {
+                self.driver.wake(&[Topic::Signs]);
+            }
+        }
+    }
+
     /// Returns the latest signs of all nodes.
     pub fn signs(&self, state: &State) -> BTreeMap<NodeId, Signs> {
         self.links.signs(state, &self.observed, &self.leases)
@@ -133,29 +141,27 @@ fn follow_nodes(leader: &Leader, state: &State, tasks: &mut JoinSet<()>) {
             probed.is_voter = is_voter;
             continue;
         }
-        let channel = connect_with_small_packets(&leader.identity, node.id, &node.address.peer);
+        let channel = if Leader::is_large(state) {
+            connect_with_rare_pings(&leader.identity, node.id, &node.address.peer, true)
+        } else {
+            connect_with_small_packets(&leader.identity, node.id, &node.address.peer)
+        };
         let Ok(client) = channel.map(Client::new) else { continue };
         let address = node.address.clone();
         let task = tasks.spawn(probe(leader.clone(), node.id, address.clone(), client.clone()));
-        let probed = Probed {
-            address,
-            is_voter,
-            client,
-            task,
-            calls: BTreeMap::new(),
-            providers: BTreeMap::new(),
-        };
+        let probed = Probed { address, is_voter, client, task, signs: Signs::default() };
         all.insert(node.id, probed);
     }
 }
 
-pub(super) async fn run(leader: Leader) {
+pub(super) const RHYTHM: Rhythm = Rhythm::new("probes of nodes", &[Topic::Nodes]).with_pause(POLL);
+
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let _term = Term(leader.clone());
     let mut tasks = JoinSet::new();
-    tasks.spawn(lease_port::run(leader.clone()));
     loop {
         leader.raft.read(|state| follow_nodes(&leader, state, &mut tasks));
         while tasks.try_join_next().is_some() {}
-        sleep(POLL).await;
+        duty.rest(Next::Change).await;
     }
 }

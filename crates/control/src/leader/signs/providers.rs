@@ -83,7 +83,7 @@ async fn round(leader: &Leader, client: &mut Client) -> Option<BTreeMap<String, 
 pub(super) async fn run(leader: &Leader, node: NodeId, mut client: Client) {
     loop {
         let checks = round(leader, &mut client).await.unwrap_or_default();
-        leader.links.probes.update(node, |probed| probed.providers = checks);
+        leader.note_probe(node, |signs| signs.providers = checks);
         sleep(leader.links.probes.pause(PAUSE)).await;
     }
 }

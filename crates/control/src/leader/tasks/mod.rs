@@ -26,18 +26,18 @@ use fleet_definition::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, AgentName, Day, FleetName, Group, NodeId};
-use tokio::{task::JoinSet, time::Instant};
+use futures::FutureExt;
+use tokio::task::JoinSet;
 pub(crate) use turns::Turns;
 
 use self::attempt::{Channels, Follower};
-use super::{Leader, Meters, Spending};
+use super::{
+    Leader, Meters, Spending,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
 /// Pause between two looks while tasks are open, because the hosts' reports change no record.
 const POLL: Duration = Duration::from_millis(100);
-/// The same while no task is open.
-const IDLE_POLL: Duration = Duration::from_secs(1);
-/// The pause after a look is this many times as long as the look, because a look blocks apply.
-const PAUSE_PER_LOOK: u32 = 10;
 
 /// Returns whether the runtime of an agent takes messages. An unknown runtime may.
 pub fn takes_messages(runtimes: &Runtimes, agent: &Agent) -> bool {
@@ -123,33 +123,27 @@ fn claim_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttem
     running.chain(new).collect()
 }
 
+pub(super) const RHYTHM: Rhythm = Rhythm::new("attempts at tasks", &[Topic::Tasks, Topic::Agents])
+    .with_pause(Duration::ZERO)
+    .stretched(10, Duration::from_secs(1));
+
 /// Begins and follows attempts. Never returns.
-pub(super) async fn run(leader: Leader, term: u64) {
+pub(super) async fn run(leader: Leader, mut duty: Duty, term: u64) {
     let leader = Arc::new(leader);
     let channels = Arc::new(Channels::default());
     let mut followers = JoinSet::new();
-    let mut index = leader.raft.applied_index();
-    let pulse = leader.watchdog.watch("attempts at tasks");
     loop {
-        pulse.beat();
-        index.mark_unchanged();
-        let began = Instant::now();
         let (work, has_tasks) = leader
             .raft
             .read(|state| (claim_work(&leader, state), state.count_all_open_tasks() > 0));
-        let pause = began.elapsed() * PAUSE_PER_LOOK;
         for (agent, start) in work {
             let follower =
                 Follower { leader: leader.clone(), channels: channels.clone(), term, agent };
-            followers.spawn(follower.run(start));
+            let driver = leader.driver.clone();
+            // The agent is free once its follower has ended.
+            followers.spawn(follower.run(start).map(move |()| driver.wake(&[Topic::Tasks])));
         }
-        if pause >= Duration::from_millis(1) {
-            tokio::time::sleep(pause.min(IDLE_POLL)).await;
-        }
-        tokio::select! {
-            Ok(()) = index.changed() => {}
-            Some(_) = followers.join_next() => while followers.try_join_next().is_some() {},
-            () = tokio::time::sleep(if has_tasks { POLL } else { IDLE_POLL }) => {}
-        }
+        duty.rest(Next::poll_if(has_tasks, POLL)).await;
+        while followers.try_join_next().is_some() {}
     }
 }

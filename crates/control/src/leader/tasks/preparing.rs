@@ -15,7 +15,10 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 use super::attempt::Channels;
-use crate::leader::Leader;
+use crate::leader::{
+    Leader,
+    driver::{Duty, Next, Rhythm},
+};
 
 /// Longest time for a call to a host. A longer round of a copy goes on without the call.
 const CALL_MAX: Duration = Duration::from_secs(15);
@@ -62,25 +65,30 @@ async fn make(leader: &Leader, channels: &Channels, call: Call) -> Call {
     call
 }
 
+pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("preparation of moves and restarts", &[]);
+
 /// Makes the calls that are due, each only once at a time. Never returns.
-pub(in crate::leader) async fn run(leader: Leader) {
+pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let channels: Channels = Channels::default();
     let mut open: BTreeSet<Call> = BTreeSet::new();
     let mut calls: FuturesUnordered<_> = FuturesUnordered::new();
     loop {
-        let due: Vec<Call> = tokio::select! {
-            asked = leader.observed.turns.questions() => {
-                asked.into_iter().map(|(agent, node)| Call::Work(agent, node)).collect()
-            }
-            wanted = leader.copies.wanted_rounds() => {
-                let round = |(agent, node, generation)| Call::Round(agent, node, generation);
-                wanted.into_iter().map(round).collect()
-            }
-            Some(call) = calls.next() => {
-                open.remove(&call);
-                continue;
+        let signal = async {
+            tokio::select! {
+                asked = leader.observed.turns.questions() => {
+                    asked.into_iter().map(|(agent, node)| Call::Work(agent, node)).collect()
+                }
+                wanted = leader.copies.wanted_rounds() => {
+                    let round = |(agent, node, generation)| Call::Round(agent, node, generation);
+                    wanted.into_iter().map(round).collect()
+                }
+                Some(call) = calls.next() => {
+                    open.remove(&call);
+                    Vec::new()
+                }
             }
         };
+        let due: Vec<Call> = duty.rest_or(Next::Change, signal).await.unwrap_or_default();
         for call in due.into_iter().filter(|call| open.insert(call.clone())) {
             calls.push(make(&leader, &channels, call));
         }

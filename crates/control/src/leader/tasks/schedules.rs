@@ -14,9 +14,16 @@ use fleet_types::{TaskId, Timestamp};
 use futures::future::join_all;
 
 use super::{cron::Times, group_of, members};
-use crate::{auth::sealing::keyed_number, leader::Leader, proposer::SMALL};
+use crate::{
+    auth::sealing::keyed_number,
+    leader::{
+        Leader,
+        driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+    },
+    proposer::SMALL,
+};
 
-/// Pause between two looks at the schedules.
+/// Shortest pause between two looks at the schedules.
 const POLL: Duration = Duration::from_millis(250);
 /// Pause after a sweep, which is short because a long queue takes many sweeps.
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
@@ -74,11 +81,22 @@ fn fire(
     })
 }
 
+/// Returns the time until a schedule fires, or until a task may be overdue.
+fn time_to_next(state: &State) -> Duration {
+    if state.count_all_open_tasks() > 0 {
+        return POLL;
+    }
+    let now = clock::now();
+    let times = state.schedules().values().filter_map(|it| it.next);
+    times.map(|at| Duration::from_millis(at.0.saturating_sub(now.0))).fold(FULL_PASS, Duration::min)
+}
+
+pub(in crate::leader) const RHYTHM: Rhythm =
+    Rhythm::new("schedules", &[Topic::Records]).with_pause(POLL);
+
 /// Fires schedules and sweeps. Never returns.
-pub(in crate::leader) async fn run(leader: Leader) {
-    let pulse = leader.watchdog.watch("schedules");
+pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     loop {
-        pulse.beat();
         let now = clock::now();
         let (due, needs_sweep) = leader.raft.read(|state| {
             let due = state.schedules().values().filter_map(|it| fire(&leader, state, it, now));
@@ -90,10 +108,17 @@ pub(in crate::leader) async fn run(leader: Leader) {
             let bytes = SMALL + task.map_or(0, |it| it.sealed.len() + it.agents.len() * 64);
             leader.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::FireSchedule(fire))))
         });
-        pulse.wait(join_all(fired)).await;
-        let has_swept: bool = needs_sweep
-            && pulse.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await.is_ok();
-        leader.raft.read(|state| leader.observed.turns.forget_old(state));
-        tokio::time::sleep(if has_swept { SWEEP_PAUSE } else { POLL }).await;
+        let mut results = duty.wait(join_all(fired)).await;
+        if needs_sweep {
+            results
+                .push(duty.wait(leader.proposer.submit(Operation::SweepTasks(SweepTasks))).await);
+        }
+        let has_swept = needs_sweep && results.last().is_some_and(Result::is_ok);
+        if let Some(status) = results.into_iter().find_map(Result::err) {
+            duty.fail(fleet_client::cause(&status));
+        }
+        let has_wishes = leader.raft.read(|state| leader.observed.turns.forget_old(state));
+        let pause = if needs_sweep || has_wishes { POLL } else { leader.raft.read(time_to_next) };
+        duty.rest(if has_swept { Next::Deadline(SWEEP_PAUSE) } else { Next::Poll(pause) }).await;
     }
 }

@@ -234,9 +234,11 @@ impl Turns {
         self.inner().busy.remove(agent);
     }
 
-    /// Forgets the wishes that nobody repeats, and the hurried changes of deleted fleets.
-    pub(super) fn forget_old(&self, state: &State) {
+    /// Forgets the wishes that nobody repeats, and the hurried changes of deleted fleets. Returns
+    /// whether wishes remain.
+    pub(super) fn forget_old(&self, state: &State) -> bool {
         self.inner().hurried_changes.retain(|fleet, _| state.fleets().contains_key(fleet));
         self.inner().wishes.retain(|_, wish| wish.last.elapsed() < REMEMBERED);
+        !self.inner().wishes.is_empty()
     }
 }

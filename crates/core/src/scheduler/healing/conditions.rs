@@ -69,6 +69,12 @@ pub struct Diagnosis {
 }
 
 impl Pending {
+    /// Returns whether time alone can change the next diagnosis.
+    pub fn awaits_time(&self, state: &State) -> bool {
+        let is_timed = |it: &Health| it.phase == Phase::Probation || !it.conditions.is_empty();
+        !self.changes.is_empty() || state.nodes().values().any(|node| is_timed(&node.health))
+    }
+
     fn missing_runtimes(&mut self, state: &State, node: &Node) -> BTreeSet<String> {
         let Some(report) =
             node.report.as_ref().filter(|it| self.complete.get(&node.id) != Some(it))

@@ -36,6 +36,18 @@ pub(super) enum Reading {
     Unknown,
 }
 
+impl Signs {
+    /// Returns whether these signs could give a sound node a condition.
+    pub fn are_suspicious(&self) -> bool {
+        let Self { calls, providers, full_disk, failed_disk, sync_ms } = self;
+        calls.values().any(|call| *call != Call::Works)
+            || providers.values().any(Result::is_err)
+            || full_disk.is_some()
+            || failed_disk.is_some()
+            || sync_ms.is_some_and(|ms| ms >= SLOW_SYNC_MS)
+    }
+}
+
 /// Returns the runtime of an agent as `NAME` or `NAME VERSION`, if the node lacks that runtime.
 pub(super) fn missing_runtime(node: &Node, agent: &Agent) -> Option<String> {
     let runtime = &agent.spec.runtime;

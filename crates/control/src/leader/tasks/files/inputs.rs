@@ -21,14 +21,14 @@ use fleet_proto::{
 };
 use fleet_types::NodeId;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
-use super::{Source, Transfer, voters};
-use crate::leader::Leader;
+use super::{ROUND_MAX, Source, Transfer, voters};
+use crate::leader::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 
 /// Time for which the other voters may answer after the majority. A repair serves the rest.
 const STRAGGLER_MAX: Duration = Duration::from_secs(1);
@@ -177,32 +177,34 @@ fn wanted(state: &State) -> Wanted {
     wanted
 }
 
+pub(in crate::leader) const RHYTHM: Rhythm =
+    Rhythm::new("input files of tasks", &[Topic::Records]).with_pause(ROUND_PAUSE);
+
 /// Gives each voter the inputs of all open tasks, and no others. Never returns.
-pub(in crate::leader) async fn run(leader: Leader) {
-    let mut index: watch::Receiver<u64> = leader.raft.applied_index();
+pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
+    let mut has_files = true;
     loop {
-        sleep(ROUND_PAUSE).await;
+        // New inputs come with a new entry.
+        duty.rest(Next::poll_if(has_files, ROUND_PAUSE)).await;
         if leader.raft.rules() < RULES_OF_TASK_FILES {
             continue;
         }
-        index.mark_unchanged();
         let transfer: Transfer = Transfer::of(&leader);
-        let lists: Vec<Option<(NodeId, BTreeSet<u64>)>> =
-            join_all(leader.raft.read(voters).into_iter().map(|node| transfer.list(node))).await;
-        if lists.iter().flatten().all(|(_, keys)| keys.is_empty()) {
-            drop(transfer);
-            // New inputs come with a new entry. The sender lives as long as this node.
-            let _ = index.changed().await;
-            continue;
-        }
+        let lists: Vec<Option<(NodeId, BTreeSet<u64>)>> = duty
+            .wait_long(
+                ROUND_MAX,
+                join_all(leader.raft.read(voters).into_iter().map(|node| transfer.list(node))),
+            )
+            .await;
+        has_files = lists.iter().flatten().any(|(_, keys)| !keys.is_empty());
         // A former leader does not know the latest tasks, and would delete their files.
-        if leader.raft.linearize().await.is_ok() {
+        if has_files && duty.wait(leader.raft.linearize()).await.is_ok() {
             let wanted: Wanted = leader.raft.read(wanted);
             let mut rounds: Vec<_> = Vec::new();
             for (node, stored) in lists.iter().flatten() {
                 rounds.push(transfer.tend(*node, stored, &wanted));
             }
-            join_all(rounds).await;
+            duty.wait_long(ROUND_MAX, join_all(rounds)).await;
         }
     }
 }

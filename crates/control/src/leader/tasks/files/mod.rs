@@ -32,7 +32,10 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
 
-use crate::leader::{Copies, Leader};
+use crate::leader::{
+    Copies, Leader,
+    driver::{Duty, Next, Rhythm},
+};
 
 /// Longest time for a call to a node.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -40,6 +43,8 @@ const CALL_MAX: Duration = Duration::from_secs(30);
 const HEDGE: Duration = Duration::from_millis(500);
 /// Pause between two rounds of [`hold_results`]. A sweep spares a result for five times as long.
 const HOLD_PAUSE: Duration = Duration::from_secs(120);
+/// Time after which a round of transfers counts as hanging.
+const ROUND_MAX: Duration = Duration::from_secs(3_600);
 /// Most open calls of such a round.
 const HOLDS_AT_ONCE: usize = 16;
 
@@ -240,8 +245,10 @@ impl Transfer {
     }
 }
 
+pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("results of tasks", &[]);
+
 /// Keeps expired results in their HOMEs while open tasks follow them. Never returns.
-pub(in crate::leader) async fn hold_results(leader: Leader) {
+pub(in crate::leader) async fn hold_results(leader: Leader, mut duty: Duty) {
     loop {
         let now: Timestamp = clock::now();
         let mut due: Vec<Source> = leader.raft.read(|state| {
@@ -259,9 +266,9 @@ pub(in crate::leader) async fn hold_results(leader: Leader) {
                 calls.push(transfer.read(source, None, 0));
             }
             // The successor's attempt reports a result that is lost.
-            join_all(calls).await;
+            duty.wait_long(ROUND_MAX, join_all(calls)).await;
         }
         drop((transfer, due));
-        sleep(HOLD_PAUSE).await;
+        duty.rest(Next::Deadline(HOLD_PAUSE)).await;
     }
 }
