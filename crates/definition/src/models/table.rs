@@ -64,6 +64,8 @@ struct Case {
     native: Option<bool>,
     /// True if all properties stem from the catalog.
     listed: Option<bool>,
+    /// True if the agent has the key `bot`.
+    bot: Option<bool>,
     /// Names of models, of which one must match.
     models: Vec<String>,
     /// Parts of a configuration, of which the owner must have stated none.
@@ -203,6 +205,7 @@ impl ModelTable {
         let is_native: bool =
             stated.native.unwrap_or_else(|| is_maker(format, &assignment.model_provider_url));
         let is_listed: bool = listed == Some(properties) && bare == name;
+        let is_bot = assignment.spec.as_ref().is_some_and(|spec| spec.bot.is_some());
         let mut cases: Vec<&Case> = Vec::new();
         for case in &self.cases {
             let unless: Vec<Value> =
@@ -210,6 +213,7 @@ impl ModelTable {
             let applies: bool = case.api.as_ref().is_none_or(|it| it == format)
                 && case.native.is_none_or(|it| it == is_native)
                 && case.listed.is_none_or(|it| it == is_listed)
+                && case.bot.is_none_or(|it| it == is_bot)
                 && (case.models.is_empty() || case.models.iter().any(|it| matches(it, bare)))
                 && !unless.iter().any(|part| contains(&config, part));
             cases.extend(applies.then_some(case));

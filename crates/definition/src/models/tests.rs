@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs};
 
 use fleet_proto::{
     host::Assignment,
-    v1::{AgentSpec, ModelProperties, model_route::Api},
+    v1::{AgentSpec, Bot, ModelProperties, model_route::Api},
 };
 use serde_json::{Value, json};
 
@@ -14,6 +14,16 @@ const OPENAI: &str = "https://api.openai.com/v1";
 const OTHER: &str = "https://api.openai.com.example.com/v1";
 
 fn written(runtime: &str, url: &str, model: &str, config: &Value) -> (Value, ModelProperties) {
+    written_for(AgentSpec::default(), runtime, url, model, config)
+}
+
+fn written_for(
+    spec: AgentSpec,
+    runtime: &str,
+    url: &str,
+    model: &str,
+    config: &Value,
+) -> (Value, ModelProperties) {
     let folder = tempfile::tempdir().unwrap();
     let plugin = folder.path().join("dist/extensions/openai");
     let models = json!([{"id": "listed", "input": ["text", "image"], "maxTokens": 99}]);
@@ -23,7 +33,7 @@ fn written(runtime: &str, url: &str, model: &str, config: &Value) -> (Value, Mod
     let variables = Variables::default().with("openclaw", folder.path().to_str().unwrap());
     let (model, config_json) = (format!("main/{model}"), config.to_string());
     let assignment = Assignment {
-        spec: Some(AgentSpec { model, config_json, ..AgentSpec::default() }),
+        spec: Some(AgentSpec { model, config_json, ..spec }),
         model_api: Api::Openai.into(),
         model_provider_url: url.into(),
         ..Assignment::default()
@@ -75,6 +85,19 @@ fn other_servers_get_chat_completions_with_the_known_properties() {
     assert!(shown.source.contains("fleet-cluster.model"), "{shown:?}");
     let (config, _) = written("kilo", OTHER, "m", &json!({}));
     assert_eq!(config["provider"]["fleet"]["models"]["main"], json!({"id": "m", "name": "m"}));
+}
+
+#[test]
+fn a_bot_loads_only_the_provider_that_it_uses() {
+    let mapped = json!({"plugins": {"allow": ["anthropic", "openai"]}});
+    for (url, model) in [(OPENAI, "openai/listed"), (OTHER, "fleet/listed")] {
+        let spec = AgentSpec { bot: Some(Bot::default()), ..AgentSpec::default() };
+        let (config, _) = written_for(spec, "openclaw", url, "listed", &mapped);
+        assert_eq!(primary(&config), model);
+        assert_eq!(config["plugins"]["entries"]["openai"]["enabled"], url == OPENAI);
+        assert_eq!(config["plugins"]["entries"]["anthropic"]["enabled"], false);
+    }
+    assert_eq!(written("openclaw", OPENAI, "listed", &json!({})).0.get("plugins"), None);
 }
 
 #[test]
