@@ -8,21 +8,24 @@ fleets:
     bounds: { agents: 2, memory_bytes: 4G, cpu_millis: 4000, disk_bytes: 10G, network: internet, waiting_tasks: 100 }
     limits: { memory_bytes: 2G, cpu_millis: 2000, home_bytes: 5G }
     models:
-      main: { api: openai, url: "https://models.example.com/v1", secret: provider }
+      main:
+        api: openai
+        url: https://models.example.com/v1
+        secret: provider
+        # The prices below fit only this model.
+        allowed_models: [large]
     # The customer's prices for a million tokens.
     prices:
       main/*: { input: 4, output: 20 }
     cost_per_month: 50
-    files:
-      workspace/SOUL.md: You answer the guests of the Cedar Café, briefly and kindly.
-    config:
-      # The bot cannot change its own configuration.
-      fleet-cluster: { locked: true }
-      # Whoever chats with a bot can use its tools. These reach no file, no shell and no other conversation.
-      tools: { profile: minimal, deny: [gateway, exec, process], sessions: { visibility: self } }
-      # Each guest has a conversation that no other guest sees.
-      session: { dmScope: per-channel-peer }
-      channels:
-        whatsapp: { dmPolicy: pairing, groupPolicy: disabled }
     agents:
-      bot: { runtime: openclaw, model: main/large }
+      bot:
+        runtime: openclaw
+        model: main/large
+        bot:
+          persona: You answer the guests of the Cedar Café, briefly and kindly.
+          # Each guest has a separate conversation, and neither commands nor a shell.
+          audience: everyone
+          apology: Sorry, I cannot answer right now. Please call the café.
+          channels:
+            whatsapp: {}

@@ -318,7 +318,7 @@ fn slow_an_owner_links_whatsapp_to_a_real_gateway() {
     maria.wait_for("WhatsApp is linked");
     maria.click("Close");
     maria.wait_for("Serving customers");
-    assert!(cedar.whatsapp("customer", "hello").contains("Pairing code"));
+    cedar.let_a_stranger_write();
     admit(&mut maria);
     assert!(cedar.whatsapp("customer", "question one").contains("question one"));
     maria.look(390, 844, "dark");

@@ -14,6 +14,7 @@
 //   POST /next-code    replaces the QR codes now; the library does so only after 60 s
 //   POST /scan         links the device whose QR code has the body as its text
 //   POST /customer     sends the body from +15550100, and answers with the reply
+//   POST /stranger     sends the body from +15550100, and awaits no reply
 //   POST /unlink       ends the link, as the phone's list of devices does
 import { once } from "node:events";
 
@@ -47,6 +48,7 @@ if (import.meta.main) {
       const [[shown]] = await Promise.all([reply, account.write({ phone: "15550100", text })]);
       return shown.text;
     },
+    "/stranger": (text) => void account.write({ phone: "15550100", text }),
     "/unlink": () => service.unlink(account),
   };
 }

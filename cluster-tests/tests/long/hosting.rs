@@ -24,7 +24,7 @@ const decode = require(process.argv[1] + "/jsqr");
 console.log(decode(pixels, side, side, { inversionAttempts: "dontInvert" }).data);
 "#;
 
-/// A cluster with the agent `cedar/bot` of `examples/customer.yaml`.
+/// A cluster with the agent `cedar/bot` of `examples/customer.yaml`, for invited guests.
 pub struct Cedar {
     services: [Child; 2],
     installation: Installation,
@@ -51,7 +51,9 @@ impl Cedar {
         let example = read_checkout("examples/customer.yaml")
             .replace("network: internet", "network: all")
             .replace("https://models.example.com", &format!("http://{SWITCH}:8086"))
-            .replace("main/large", &format!("main/large, environment: {environment}"));
+            .replace("audience: everyone", "audience: invited")
+            .replace("whatsapp: {}", r#"whatsapp: {me: "+15550111"}"#)
+            .replace("main/large", &format!("main/large\n        environment: {environment}"));
         let cluster = &cedar.cluster;
         let manifest = cluster.shared().join("customer.yaml");
         fs::write(&manifest, example).unwrap();
@@ -72,6 +74,14 @@ impl Cedar {
             body,
             &url,
         ]))
+    }
+
+    /// Returns when the stranger waits for admission.
+    pub fn let_a_stranger_write(&self) {
+        self.whatsapp("stranger", "hello");
+        until(180, "the stranger", || {
+            self.cluster.ok(&["agent", "admit", "cedar/bot"]).contains("Ada").then_some(())
+        });
     }
 
     pub fn await_channel(&self, state: &str) {
@@ -134,7 +144,7 @@ fn a_customer_links_whatsapp_admits_a_guest_gets_a_bill_and_leaves() {
     };
     cedar.link(&maria, &[]);
     maria.sees("agent login cedar/bot whatsapp", "was linked already");
-    guest_gets("hello", "Pairing code");
+    cedar.let_a_stranger_write();
     maria.sees("agent admit cedar/bot", "Ada <b>");
     maria.sees("agent admit cedar/bot +15550100", "answers");
     guest_gets("question one", "question one");

@@ -5,7 +5,6 @@
 use std::{fs, path::PathBuf, process::Command};
 
 use cluster_tests::{Cluster, until};
-use serde_json::Value;
 
 /// Runs a gateway in the HOME `$2` with the installation `$1`, gives it a job, and stops it when
 /// the file `$2/stop` exists.
@@ -108,15 +107,8 @@ fn openclaw_takes_the_examples() {
     let example = |name: &str| {
         cluster_tests::checkout(&format!("examples/{name}.yaml")).display().to_string()
     };
-    let text = fs::read_to_string(example("telegram")).unwrap();
-    let manifest: Value = serde_yaml_ng::from_str(&text).unwrap();
-    let mut config = manifest["fleets"]["support"]["config"].clone();
-    config["secrets"] = serde_json::json!({"providers": {"fleet": {"source": "file", "path": "/s", "mode": "json"}}});
-    let home = cluster.shared().join("telegram");
-    fs::create_dir_all(home.join(".openclaw")).unwrap();
-    fs::write(home.join(".openclaw/openclaw.json"), config.to_string()).unwrap();
-    let check = [&*format!("HOME={}", home.display()), &program, "config", "validate"];
-    assert!(cluster.spawn_at_switch("env", &check).wait().unwrap().success());
+    // The plan compares the bot's configuration with the schema of the installed OpenClaw.
+    cluster.ok(&["plan", &example("telegram")]);
     cluster.ok(&["apply", &example("team")]);
     cluster.wait_ready_anywhere("team/gateway", 240);
     for member in ["steward", "guardian"] {
