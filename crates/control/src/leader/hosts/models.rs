@@ -192,8 +192,15 @@ pub(super) async fn run(
     changes: &ChangeQueue,
 ) -> ! {
     let client = ModelEntryServiceClient::new(channel);
-    let mut exchange =
-        Exchange { leader, client, addressee, read: (0, 0), sent: None, counts: false };
+    let mut exchange = Exchange {
+        leader,
+        client,
+        addressee,
+        read: (0, 0),
+        sent: None,
+        counts: false,
+        basis: [0; 3],
+    };
     let node = exchange.node();
     let knows_models = |state: &State| {
         let report = state.nodes().get(&node).and_then(|node| node.report.as_ref());
