@@ -128,6 +128,10 @@ fn an_agent_that_its_repair_does_not_cure_is_parked() {
     });
     assert!(message.contains("exit code 78"), "{message}");
     assert_eq!(repairs(&cluster), 1);
+    // The test's own time limit ends long before these timeouts.
+    let send = ["agent", "send", "f/a", "hello", "--timeout=1h", "--connect-timeout=3600"];
+    let said = cluster.cli(&send);
+    assert!(said.code == 7 && said.err.contains("f/a is parked on n1"), "{said:?}");
 }
 
 #[test]

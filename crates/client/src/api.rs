@@ -2,7 +2,7 @@
 
 use std::{error::Error, future::Future, iter::successors, time::Duration};
 
-use fleet_proto::error::{is_outcome_unknown, metadata, reason};
+use fleet_proto::error::{is_outcome_unknown, is_parked, metadata, reason};
 use tonic::{Code, Status};
 
 use crate::{
@@ -240,6 +240,8 @@ impl Client {
                 } else if status.source().is_some() {
                     let message = format!("{address}: {}", cause(&status));
                     return Err(Status::new(status.code(), message));
+                } else if is_parked(&status) {
+                    return Err(status);
                 } else if status.code() == Code::Unavailable || is_unknown {
                     answered = Some(status);
                 } else {

@@ -158,6 +158,11 @@ pub fn metadata(status: &Status, key: &str) -> Option<String> {
     status.get_details_error_info()?.metadata.remove(key)
 }
 
+/// Returns whether an agent is away because it is parked, so that waiting does not help.
+pub fn is_parked(status: &Status) -> bool {
+    metadata(status, "parked").is_some()
+}
+
 /// Returns all metadata of a status.
 pub fn all_metadata(status: &Status) -> HashMap<String, String> {
     status.get_details_error_info().map(|info| info.metadata).unwrap_or_default()

@@ -87,6 +87,9 @@ impl Api {
             Some(Obstacle::Pause) => "pauses before its next attempt",
             Some(Obstacle::Deadline) => "the deadline has passed",
             None if agent.desired == Desired::Stopped => "waits until somebody starts the agent",
+            None if self.observed.state(state, agent) == Seen::CrashLooping => {
+                "waits until somebody restarts the agent, which is parked"
+            }
             None if self.observed.turns.is_held(&agent.id) => "waits for a move or a restart",
             None if state.running_task(&agent.id).is_some() => match task.waits_in() {
                 Some(_) => "waits for a free, healthy member of its group",

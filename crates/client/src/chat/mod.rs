@@ -15,7 +15,7 @@ use std::{
 };
 
 use fleet_proto::{
-    error::status,
+    error::{is_parked, status},
     resource::shortened,
     v1::{
         ChatRepeats, MessageAttempt, SendMessageRequest, SendMessageResponse,
@@ -256,7 +256,9 @@ impl Chat {
                     Ok(()) => return Ok(()),
                     Err(Failed::Replying(error)) => break error,
                     Err(Failed::Sending(error))
-                        if error.code() == Code::Unavailable && Instant::now() < end => {}
+                        if error.code() == Code::Unavailable
+                            && !is_parked(&error)
+                            && Instant::now() < end => {}
                     // Only HTTP has a header that tells such a refusal from one without any turn.
                     Err(Failed::Sending(error)) if self.options.is_http => return Err(error),
                     Err(Failed::Sending(_)) => break 'repeats,

@@ -39,7 +39,7 @@ pub use attempts::Attempts;
 pub use command::Running;
 pub use connect::Connection;
 use fleet_definition::{definition::Definition, template::Variables};
-use fleet_proto::{convert::api::home, error::status, host::Assignment};
+use fleet_proto::{convert::api::home, error::status, host::Assignment, v1::agent::State};
 use fleet_types::AgentId;
 use futures::Stream;
 pub use key::KeyHolder;
@@ -77,6 +77,17 @@ impl Host {
         refused(Code::Unavailable, "AGENT_AWAY", id, &format!("does not answer on {node}: {why}"))
     }
 
+    /// Returns the status for an agent that this node no longer starts.
+    fn parked(&self, id: &AgentId, why: &str) -> Status {
+        let text = format!(
+            "agent {id} is parked on {} ({why}): find the cause with `fleet-cluster agent logs \
+             {id}`, and then run `fleet-cluster agent restart {id}`",
+            self.node().node_name
+        );
+        let subject = id.to_string();
+        status(Code::Unavailable, "AGENT_AWAY", text, &[("subject", &subject), ("parked", "true")])
+    }
+
     /// Returns the status for an agent that this node does not have.
     fn moved(&self, id: &AgentId) -> Status {
         let why = format!("is not on {} any more", self.node().node_name);
@@ -109,6 +120,12 @@ impl Host {
             return Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", id, why));
         }
         let seen = self.observed().of(id).filter(|seen| seen.generation == assignment.generation);
+        // A report about earlier orders does not count, because a restart ends the parking.
+        if let Some(seen) = seen.as_ref().filter(|it| it.revision == assignment.revision)
+            && seen.state() == State::CrashLooping
+        {
+            return Err(self.parked(id, &seen.message));
+        }
         let (pid, message) =
             seen.map_or((0, String::new()), |seen| (seen.pid, seen.message.clone()));
         self.prefer_start(&assignment);

@@ -6,7 +6,7 @@ use fleet_client::{
     Client,
     chat::{AWAY_MAX, Chat, Options, PAUSE, SendError},
 };
-use fleet_proto::v1::SendMessageRequest;
+use fleet_proto::{error::is_parked, v1::SendMessageRequest};
 use fleet_types::SessionName;
 use tokio::time::{Instant, sleep};
 
@@ -55,10 +55,18 @@ pub(super) async fn prepare(
 /// Sends the message until an agent takes the message or has been away for too long.
 pub(super) async fn send(client: &Client, prompt: &Prompt, chat: &mut Chat) -> Result<(), Refusal> {
     let end = Instant::now() + AWAY_MAX;
+    let mut has_met_parked = false;
     loop {
         match chat.send().await {
             Ok(()) => return Ok(()),
-            Err(SendError::Away(_)) if Instant::now() < end => sleep(PAUSE).await,
+            Err(SendError::Away(error)) if Instant::now() < end && !is_parked(&error) => {
+                sleep(PAUSE).await
+            }
+            // The next choice may be another member of the group.
+            Err(SendError::Away(error)) if is_parked(&error) && !has_met_parked => {
+                has_met_parked = true;
+                sleep(PAUSE).await
+            }
             Err(SendError::Away(error)) if !chat.may_have_arrived() => return Err(error.into()),
             Err(SendError::Away(error) | SendError::Final(error)) => {
                 return Err(Refusal::from(error).without_repetition());

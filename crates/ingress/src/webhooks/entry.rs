@@ -16,7 +16,10 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::{error::reason, host::CheckPathResponse};
+use fleet_proto::{
+    error::{is_parked, reason},
+    host::CheckPathResponse,
+};
 use fleet_types::{AgentId, limits::WEBHOOK_BYTES_MAX};
 use http::{Request, Response, StatusCode, Uri, header::CONTENT_LENGTH, request::Parts};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -240,7 +243,8 @@ impl Entry {
             if is_waking {
                 end = (Instant::now() + WAIT_MAX).min(began + WAKE_WAIT_MAX);
             }
-            if !(may_wait || is_waking) || !is_away(&refusal) || Instant::now() + 2 * PAUSE > end {
+            let may_return = is_away(&refusal) && !is_parked(&refusal);
+            if !(may_wait || is_waking) || !may_return || Instant::now() + 2 * PAUSE > end {
                 return Err(refusal);
             }
             if place.is_none() {

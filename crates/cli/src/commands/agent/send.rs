@@ -15,7 +15,7 @@ use fleet_client::{
     with_unknown_outcome,
 };
 use fleet_proto::{
-    error::reason,
+    error::{is_parked, reason},
     v1::{
         Attachment, ChatRepeats, InvokeToolRequest, ListToolsRequest, SendMessageRequest,
         SendMessageResponse, access_service_client::AccessServiceClient,
@@ -30,7 +30,7 @@ use tonic::Status;
 use crate::{
     args::{Format, Global, seconds},
     client::{call, request_id, wait_for},
-    exit::{REFUSED, Refused, USAGE},
+    exit::{REFUSED, Refused, TimedOut, USAGE},
     lookup::parse_agent,
     output::{columns, escape::LogFilter, print},
 };
@@ -128,6 +128,10 @@ async fn begin(chat: &mut Chat, args: &Send) -> Result<()> {
             Err(SendError::Away(error)) if chat.may_have_arrived() => with_unknown_outcome(&error),
             Err(SendError::Away(error)) => error,
         };
+        if is_parked(&away) {
+            // Scripts know the exit code of a timeout for an agent that stays away.
+            return Err(TimedOut(away.message().into()).into());
+        }
         if Ending::of(&away) == Ending::NotNow {
             tokio::time::sleep(REFUSAL_PAUSE).await;
         }
