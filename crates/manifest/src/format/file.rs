@@ -57,6 +57,7 @@ impl File {
             let file: Self = document.decode()?;
             check_empty_keys(&document)?;
             totals.add(&document, &file)?;
+            super::empty_limits::check(&document, note)?;
             decoded.push((document, file));
         }
         let mut all = Self::default();

@@ -7,6 +7,7 @@ pub mod choices;
 mod contents;
 mod count;
 mod documents;
+mod empty_limits;
 pub(crate) mod file;
 pub(crate) mod files;
 mod home;

@@ -11,6 +11,7 @@ use fleet_proto::{
     v1::{
         Agent, AgentSpec, Fleet,
         agent::{DesiredState, State},
+        agent_condition::Reason,
     },
 };
 use fleet_text::words::last;
@@ -19,7 +20,7 @@ use super::{schedules::Schedules, sets::Sets, update::Update};
 use crate::{
     format::{Contents, file::same_text},
     session::{Note, Session},
-    words::limits::{name_new_routes, warn_of_lost_limits},
+    words::limits::{name_limits, name_new_routes, warn_of_lost_limits},
 };
 
 /// An existing agent that the manifest states with fields that no agent can change.
@@ -98,6 +99,18 @@ pub fn forget_ignored_environment(agent: &mut Agent) {
     }
 }
 
+/// Returns whether a finding can last although the agent is ready.
+fn needs_owner(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::BudgetSpent
+            | Reason::PriceMissing
+            | Reason::ModelFailing
+            | Reason::ChannelFailing
+            | Reason::ChannelNotLinked
+    )
+}
+
 /// Returns the fields in which a stated specification differs although no agent can change them.
 fn fixed(stated: &AgentSpec, there: &AgentSpec) -> Vec<&'static str> {
     let differ = [
@@ -143,6 +156,10 @@ impl Compared {
             self.unstarted.push(there.name.clone());
         }
         let serves = there.condition.as_ref().is_none_or(|condition| condition.serving);
+        if let Some(condition) = there.condition.as_ref().filter(|it| needs_owner(it.reason())) {
+            let name = display_agent(&there.name);
+            note(format!("warning: agent {name} does not serve now: {}", condition.message));
+        }
         match there.state() {
             _ if there.desired_state() == DesiredState::Stopped => {}
             State::BackingOff | State::CrashLooping => self.down.push(there.name.clone()),
@@ -178,6 +195,7 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
         session.count(present)?;
         name_new_routes(session.note, &stated.name, present, &compared.fleet);
     }
+    name_limits(session.note, &stated.name, found.as_ref(), &compared.fleet);
     if stated.entry.files.is_some() {
         let files = reference(of_fleet);
         compared.sets.compare(&stated.name, compared.fleet.files.as_ref(), files.as_ref());

@@ -17,6 +17,7 @@ use crate::{
     words::{
         change::{progress, what},
         effect::{keys, words},
+        limits::Limits,
         placement::home_left_behind,
     },
 };
@@ -93,6 +94,10 @@ fn gets(agent: &Agent) -> String {
     }
     if requests.cpu_millis > 0 {
         parts.push(format!("{} cores", cores(requests.cpu_millis)));
+    }
+    let budget = Limits::of_agent(&spec).line();
+    if !budget.is_empty() {
+        parts.push(format!("budget {budget}"));
     }
     if spec.command.is_empty() {
         parts.push(format!("runtime {}", spec.runtime));

@@ -37,6 +37,7 @@ use crate::{
     runtimes,
     session::Session,
     words::{
+        limits::terms,
         placement,
         secrets::{name_missing, name_plain, named_secrets},
     },
@@ -363,7 +364,7 @@ impl Rehearsal {
         let is_pruned = self.options.prune.is_some();
         let Self { compared, agents, .. } = self;
         let new = compared.iter().filter(|it| !it.exists);
-        let new = new.map(|it| Line::new(Kind::CreateFleet, it.name.clone(), String::new()));
+        let new = new.map(|it| Line::new(Kind::CreateFleet, it.name.clone(), terms(&it.fleet)));
         let updates = compared.iter().flat_map(Compared::updates);
         let refused = compared.iter().flat_map(Compared::refused);
         let all = prune::count(&compared);

@@ -4,7 +4,7 @@ use fleet_proto::{
     convert::models::parse_route,
     v1::{self, FleetBounds},
 };
-use fleet_text::words::cores;
+use fleet_text::words::{cores, some_of};
 use fleet_types::units::rounded_size;
 
 use crate::{
@@ -83,6 +83,51 @@ pub fn bounds_in_words(bounds: FleetBounds, used: Option<FleetBounds>) -> String
         (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name())),
     ];
     parts.into_iter().flatten().collect::<Vec<String>>().join(", ")
+}
+
+/// Returns the budget and the prices of a fleet in words; none for a fleet without routes.
+fn spending(fleet: &v1::Fleet) -> Option<String> {
+    let budget = match Limits::of_fleet(fleet).line() {
+        _ if fleet.models.is_empty() => return None,
+        line if line.is_empty() => "no budget".to_owned(),
+        line => format!("budget {line}"),
+    };
+    let price = |(name, price): (&String, &v1::ModelPrice)| {
+        let amounts = [(&price.input, "in"), (&price.output, "out"), (&price.call, "a call")];
+        let stated = amounts.iter().filter(|(amount, _)| !amount.is_empty());
+        let words: Vec<String> = stated.map(|(amount, unit)| format!("{amount} {unit}")).collect();
+        format!("{name} ({})", words.join(", "))
+    };
+    let prices: Vec<String> = fleet.prices.iter().map(price).collect();
+    Some(if prices.is_empty() { budget } else { format!("{budget}; prices {}", some_of(&prices)) })
+}
+
+/// Returns the budget, the prices and the bounds of a fleet in one line.
+pub(crate) fn terms(fleet: &v1::Fleet) -> String {
+    let bounds = fleet.bounds.map(|it| format!("bounds: {}", bounds_in_words(it, None)));
+    spending(fleet).into_iter().chain(bounds).collect::<Vec<_>>().join("; ")
+}
+
+/// Names a fleet's changed budget and prices, and the routes on which its bill may be too low.
+pub(crate) fn name_limits(
+    note: Note<'_>,
+    fleet: &str,
+    present: Option<&v1::Fleet>,
+    stated: &v1::Fleet,
+) {
+    if let Some(new) = spending(stated)
+        && present.is_some_and(|it| spending(it).as_ref() != Some(&new))
+    {
+        note(format!("fleet {fleet} is to have: {new}"));
+    }
+    for (name, route) in stated.models.iter().filter(|_| stated.bounds.is_some()) {
+        if route.allowed_models.is_empty() || route.allowed_models.iter().any(|it| it == "*") {
+            note(format!(
+                "warning: fleet {fleet} has bounds, but its agents and their guests may choose the \
+                 provider's dearest model on route {name}: list the models in `allowed_models`"
+            ));
+        }
+    }
 }
 
 /// Says how the bounds of a fleet are to change.
