@@ -47,7 +47,7 @@ pub struct Channels {
     /// Values of a stated channel that is switched off.
     pub off: Option<Value>,
     /// Values without which a stated channel is switched off.
-    on: Option<Value>,
+    pub(crate) on: Option<Value>,
     /// Folder on the node that has an entry for each installed channel; empty if there is none.
     #[serde(default)]
     pub installed: String,

@@ -138,11 +138,16 @@ pub struct Definition {
     /// Resources reserved for an agent whose spec does not request any.
     #[serde(default)]
     pub requests: RequestsTable,
+    /// `requests.memory_bytes` of earlier releases, which their agents keep; 0 means none.
+    #[serde(default, deserialize_with = "amount::size")]
+    pub earlier_request_bytes: u64,
     /// Treatment of agents that have nothing to do.
     #[serde(default)]
     pub idle: super::idle::IdleTable,
     /// Changes to the runtime's program on which the cluster relies.
     pub tuning: Option<super::tuning::Tuning>,
+    /// The keys and the files that the runtime's program reads.
+    pub schema: Option<super::schema::SchemaTable>,
     /// Rules for copies of agents' HOMEs.
     #[serde(default)]
     pub home: HomeTable,
@@ -285,6 +290,9 @@ pub struct ConfigFile {
     /// Values that an agent's config cannot override.
     #[serde(default = "nothing")]
     pub reserved: Value,
+    /// Dotted keys that no agent may state, each with the way out.
+    #[serde(default)]
+    pub forbidden: BTreeMap<String, String>,
     /// Values for agents with secrets. They override everything else.
     #[serde(default = "nothing")]
     pub secrets: Value,

@@ -12,6 +12,7 @@
 //! `own_settings.rs` keeps the keys that the agent wrote, `directives.rs` reads the keys that are
 //! meant for the cluster, and `channels.rs` finds chat services and their states.
 //!
+//! `schema/` finds the keys and the files that a runtime would refuse or ignore.
 //! `owners.rs` says how the host links accounts and admits persons. `bots` maps the key `bot`.
 //!
 //! `conversation.rs` describes requests to an agent, and `reply.rs` reads the answers.
@@ -42,6 +43,7 @@ mod references;
 pub mod registry;
 pub mod reply;
 mod runner;
+pub mod schema;
 pub mod template;
 pub mod tuning;
 pub mod version_source;

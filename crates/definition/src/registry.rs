@@ -220,6 +220,17 @@ impl Runtimes {
             if let Some(key) = config_merge::first_conflict(overlay, &config.reserved) {
                 return Err(format!("{key} is set by fleet-cluster and cannot be overridden"));
             }
+            for (key, advice) in &config.forbidden {
+                let mut tree = Value::Null;
+                config_merge::set(&mut tree, &Vec::from_iter(key.split('.')), true.into());
+                match config_merge::first_conflict(overlay, &tree) {
+                    Some(found) if found == *key => {
+                        return Err(format!("{name} ignores {key}, so it has no effect: {advice}"));
+                    }
+                    Some(parent) => return Err(format!("{parent} must be an object with keys")),
+                    None => {}
+                }
+            }
             config.format.check(overlay)?;
             let stated: Directives = Directives::of(overlay)?;
             crate::models::ModelTable::check(definition.model(), stated.model)?;
