@@ -8,7 +8,8 @@
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
 //!   `schedule.rs`.
 //! - `manifest/` plans, applies and exports manifests, as a client of the other services.
-//! - `models.rs` checks the model routes in definitions.
+//! - `models.rs` checks the model routes in definitions, and `key_trials.rs` tries their keys.
+//! - `review/` finds the keys and the files that a runtime would refuse or ignore.
 //! - `status/` finds the problems of the cluster, serves the metrics, and sends notifications.
 //! - `wait.rs` awaits agents, changes and purges. `replacement/` replaces HOMEs step by step.
 //! - `paging.rs` splits lists into pages.
@@ -29,11 +30,13 @@ mod home;
 mod home_files;
 mod interruption;
 mod join;
+mod key_trials;
 mod manifest;
 mod models;
 mod node;
 mod paging;
 mod replacement;
+mod review;
 mod schedule;
 mod secret;
 pub mod shutdown;
@@ -115,6 +118,8 @@ pub struct Api {
     pub deliveries: notifier::Deliveries,
     /// The agents whose guests are not kept apart.
     pub shared_bots: status::shared_bots::SharedBots,
+    /// The schemas that the nodes have sent for the configurations of their runtimes.
+    pub schemas: review::Schemas,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the

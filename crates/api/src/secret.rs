@@ -141,7 +141,8 @@ impl SecretService for Api {
         });
         let trial_ms = parse_trial(trial_seconds)?;
         let at_once = parse_at_once(at_once)?;
-        let _turn = self.change_turns.of(&fleet).lock().await;
+        let began = tokio::time::Instant::now();
+        let turn = self.change_turns.of(&fleet).lock().await;
         let stored = self.read(|state| {
             // A repeated request gets its earlier outcome from the state machine.
             let is_new = key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
@@ -178,7 +179,10 @@ impl SecretService for Api {
             self.proposer.commit(key, bytes, build).await?;
         }
         let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
-        Ok(Response::new(SetSecretResponse { secret: self.read(shown).await?, unchanged }))
+        let secret = self.read(shown).await?;
+        drop(turn);
+        let tried = self.try_key(&fleet, &name, began).await;
+        Ok(Response::new(SetSecretResponse { secret, unchanged, ..tried }))
     }
 
     async fn list_secrets(

@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::wait::{Source, Verdict, Visit, Wait, Waiting, into_result, shorten};
+use fleet_client::wait::{
+    Source, Verdict, Visit, Wait, Waiting, into_result, proves_bots, shorten,
+};
 use fleet_control::{auth::caller::Caller, network::waits::WAITED_HEADER, proposer::not_leader};
 use fleet_core::{Rejection, State};
 use fleet_proto::{
@@ -33,7 +35,11 @@ const READ_MAX: usize = 250;
 const WAITS_PER_CALLER_MAX: usize = 256;
 
 /// The state and the reports of this node, while it leads.
-struct Leader(Arc<Api>);
+struct Leader {
+    api: Arc<Api>,
+    /// Beginning of a wait in which the models of bots must answer; none for other waits.
+    proves_bots_since: Option<Instant>,
+}
 
 impl Source for Leader {
     const PAUSE: Duration = Duration::from_millis(50);
@@ -44,7 +50,7 @@ impl Source for Leader {
 
     async fn names(&self, parent: &str) -> Result<Vec<String>, Status> {
         let fleet = resource::parse_fleet("parent", parent)?;
-        let names = self.0.raft.read(|state| {
+        let names = self.api.raft.read(|state| {
             state.fleets().get(&fleet)?;
             Some(state.fleet_agents(&fleet).map(|agent| resource::agent(&agent.id)).collect())
         });
@@ -52,7 +58,7 @@ impl Source for Leader {
     }
 
     async fn agents(&self, names: &[String], visit: &mut Visit<'_>) -> Result<(), Status> {
-        let api = &self.0;
+        let api = &self.api;
         if !api.raft.status().is_leader {
             return Err(not_leader(None));
         }
@@ -60,6 +66,9 @@ impl Source for Leader {
             api.raft.read(|state| {
                 names.iter().try_for_each(|name| {
                     let agent = state.agent(&resource::parse_agent("names", name)?);
+                    if let Some(agent) = agent.filter(|_| self.proves_bots_since.is_some()) {
+                        api.trials().try_bot(state, agent, self.proves_bots_since);
+                    }
                     visit(name, agent.map(|agent| api.show_agent(state, agent)).as_ref())
                 })
             })?;
@@ -69,11 +78,11 @@ impl Source for Leader {
     }
 
     async fn change(&self, request: v1::GetChangeRequest) -> Result<Option<v1::Change>, Status> {
-        Ok(self.0.get_change(Request::new(request)).await?.into_inner().change)
+        Ok(self.api.get_change(Request::new(request)).await?.into_inner().change)
     }
 
     async fn purge(&self, name: &str) -> Result<PurgeFleetResponse, Status> {
-        let api = &self.0;
+        let api = &self.api;
         let Ok(agent) = resource::parse_agent("name", name) else {
             let fleet = resource::parse_fleet("name", name)?;
             return api.read(|state| api.purge_progress(state, &fleet)).await;
@@ -156,7 +165,9 @@ impl Service {
         if let Wait::Purge(purge) = &wait {
             self.api.raft.read(|state| check_purged(state, &purge.name))?;
         }
-        let waiting = Waiting::begin(Leader(self.api.clone()), wait).await?;
+        let proves = matches!(&wait, Wait::Agents(request) if proves_bots(request));
+        let leader = Leader { api: self.api.clone(), proves_bots_since: proves.then(Instant::now) };
+        let waiting = Waiting::begin(leader, wait).await?;
         Ok(Box::new(Open { api: self.api.clone(), waiting, _slot: slot }))
     }
 

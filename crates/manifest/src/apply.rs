@@ -258,7 +258,11 @@ fn earlier(compared: &[Compared], prunes: bool) -> BTreeSet<&String> {
     let pruned = compared.iter().filter(|fleet| prunes && !fleet.unstated.is_empty());
     let replacing = pruned.flat_map(|fleet| &fleet.existing).map(|agent| &agent.name);
     // An interrupted or failed call may have created agents that do not work yet.
-    replacing.chain(compared.iter().flat_map(|fleet| &fleet.unstarted)).collect()
+    let unstarted = compared.iter().flat_map(|fleet| &fleet.unstarted);
+    // A bot is done only while its model answers and its channels are connected.
+    let is_bot = |agent: &&Agent| agent.spec.as_ref().is_some_and(|spec| spec.bot.is_some());
+    let bots = compared.iter().flat_map(|fleet| &fleet.existing).filter(is_bot);
+    replacing.chain(unstarted).chain(bots.map(|agent| &agent.name)).collect()
 }
 
 /// Fails if a stated agent keeps ending, or does not become ready. Otherwise a repeated `apply`

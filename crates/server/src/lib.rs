@@ -35,4 +35,5 @@ pub use daemon::{
     host_services::HostServices,
     restore, run, setup,
 };
+pub use fleet_ingress::models::try_model;
 pub use fleet_process::Group;

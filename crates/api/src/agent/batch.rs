@@ -41,6 +41,9 @@ impl Api {
         if !refused.is_empty() {
             return Err(first(refused));
         }
+        let mut bots = parsed.stated();
+        bots.retain(|it| it.spec.bot.is_some());
+        self.review(bots).await.into_result()?;
         for bundles in std::mem::take(&mut parsed.bundles) {
             self.store_bundles(bundles).await?;
         }

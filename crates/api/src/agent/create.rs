@@ -111,6 +111,9 @@ impl Api {
         let bundles = self.receive_files(&fleet, None, of_requests(requests))?;
         let mut wanted = self.parse_all(options.path, &fleet, requests, defaults)?;
         self.check_versions(wanted.iter().map(|agent| &agent.spec))?;
+        let bots = wanted.iter().filter(|it| it.spec.bot.is_some());
+        let bots = bots.map(|it| it.stated(&fleet, defaults, &bundles)).collect();
+        self.review(bots).await.into_result()?;
         let knows_versions = self.knows_versions();
         let names: Vec<AgentId> = wanted
             .iter()

@@ -80,6 +80,7 @@ impl Api {
         self.observed.fill_in(state, agent, &mut shown);
         shown.condition =
             Some(fleet_proto::convert::condition::condition(&self.condition(state, agent)));
+        shown.condition.get_or_insert_default().model_trial = self.meters.trials.of(agent);
         self.complete_homes(state, agent, &mut shown);
         shown.webhooks = self.show_webhooks(state, agent);
         self.note_ignored_environment(agent, &mut shown);

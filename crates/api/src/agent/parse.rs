@@ -1,23 +1,36 @@
 //! Reads requests for new agents, and checks everything that can be checked without the state.
 
-use fleet_core::{AgentSpec, Desired, RULES_OF_PUBLIC_PATHS};
+use fleet_core::{AgentSpec, Desired, RULES_OF_PUBLIC_PATHS, model::Bundle};
 use fleet_definition::config_merge;
 use fleet_proto::{
     convert::api as convert,
     error::{Part, invalid_field},
     v1::{self, Agent, CreateAgentRequest},
 };
-use fleet_types::{AgentName, FleetName, RuntimeName};
+use fleet_types::{AgentId, AgentName, FleetName, RuntimeName};
 use tonic::Status;
 
 use super::{check_variable_count, collect_exactly};
-use crate::{Api, fleet::FleetDefaults};
+use crate::{Api, fleet::FleetDefaults, review::Stated};
 
 /// An agent to be created, checked as far as possible without the state.
 pub(super) struct ParsedAgent {
     pub(super) name: AgentName,
     pub(super) spec: AgentSpec,
     pub(super) desired: Desired,
+}
+
+impl ParsedAgent {
+    /// Returns the agent for a review.
+    pub(super) fn stated<'a>(
+        &'a self,
+        name: &FleetName,
+        fleet: &'a FleetDefaults,
+        bundles: &'a [Bundle],
+    ) -> Stated<'a> {
+        let id = AgentId { fleet: name.clone(), agent: self.name.clone() };
+        Stated { id, spec: &self.spec, fleet, bundles }
+    }
 }
 
 impl Api {

@@ -24,6 +24,7 @@ use crate::{
     Api,
     files::of_requests,
     fleet::{FleetDefaults, check_allowed},
+    review::Stated,
 };
 
 /// Fleets and agents of a call that are correct by themselves. They have no nodes yet.
@@ -48,6 +49,18 @@ impl ParsedFleets {
             agents.iter().map(|it| AgentId { fleet: fleet.clone(), agent: it.name.clone() })
         });
         names.collect()
+    }
+
+    /// Returns the agents for a review.
+    pub(super) fn stated(&self) -> Vec<Stated<'_>> {
+        let mut all = Vec::new();
+        for (name, agents) in &self.agents {
+            let Some(fleet) = self.defaults.get(name) else { continue };
+            let is_own = |it: &&Vec<Bundle>| it.first().is_some_and(|it| it.fleet == *name);
+            let bundles = self.bundles.iter().find(is_own).map_or(&[][..], Vec::as_slice);
+            all.extend(agents.iter().map(|it| it.stated(name, fleet, bundles)));
+        }
+        all
     }
 
     /// Chooses a node for each agent.
@@ -262,8 +275,11 @@ impl Api {
             self.raft.read(|state| state.fleets().contains_key(name))
         };
         let (mut parsed, mut refused) = self.read_fleets(request.fleets, is_there);
+        let review = self.review(parsed.stated()).await;
         let defaults: BTreeMap<FleetName, FleetDefaults> = std::mem::take(&mut parsed.defaults);
-        let mut warnings: Vec<String> = Vec::new();
+        let mut warnings: Vec<String> = review.warnings();
+        let mistakes = review.refusals.into_iter();
+        refused.extend(mistakes.map(|(id, status)| Refused::new(id.fleet, id.agent, status)));
         let mut slowest_loss = None;
         let agents = self.raft.read(|state| {
             let op = parsed.place(&mut Planner::beside_moves(state), admission);
@@ -275,7 +291,7 @@ impl Api {
                 let id: AgentId = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
                 Some((id, &draft.spec, defaults.get(fleet)?))
             });
-            warnings = self.tuning_warnings(state, planned);
+            warnings.extend(self.tuning_warnings(state, planned));
             let is_planned =
                 |node: &&fleet_core::Node| drafts(&op).any(|(_, it)| it.node == Some(node.id));
             warnings.extend(

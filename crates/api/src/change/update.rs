@@ -53,7 +53,7 @@ pub(super) struct Updated {
     pub(super) number: u64,
     /// Earlier changes that still have parts of the stated definitions.
     pub(super) unfinished: Vec<v1::Change>,
-    /// Parts of the tuning that the named agents would lack, in words.
+    /// Missing parts of the tuning, and mistakes in keys and files, in words.
     pub(super) warnings: Vec<String>,
 }
 
@@ -325,6 +325,7 @@ impl Api {
         let id = |it: &ChangedAgent| AgentId { fleet: name.clone(), agent: it.name.clone() };
         let named = op.agents.iter().map(|it| (id(it), &it.spec, &defaults));
         updated.warnings = self.raft.read(|state| self.tuning_warnings(state, named));
+        updated.warnings.extend(self.review_change(&op, &defaults, &bundles).await?);
         audit::name_changes(&name, &updated.fleet_fields, &updated.effects);
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.

@@ -13,7 +13,8 @@ use fleet_proto::{
     resource,
     v1::{
         self, DeleteSecretRequest, ReplaceSealingKeyRequest, ReplaceSealingKeyResponse, Role,
-        SetSecretRequest, secret_service_client::SecretServiceClient,
+        SetSecretRequest, model_trial::State as Verdict,
+        secret_service_client::SecretServiceClient,
     },
 };
 use fleet_types::{FleetName, SecretName};
@@ -196,6 +197,26 @@ fn stored(stored: &v1::Secret, is_unchanged: bool) -> String {
     format!("{name} has value number {version} now, and {agents}")
 }
 
+/// Prints the results of the trial calls with a new key. Fails if bots no longer answer.
+pub fn report_trials(answer: &v1::SetSecretResponse) -> Result<()> {
+    for (route, trial) in &answer.route_trials {
+        let why = &trial.message;
+        match trial.state() {
+            Verdict::Answered => eprintln!("route {route}: the provider has answered a trial call"),
+            Verdict::KeyRefused => eprintln!("warning: route {route}: {why}"),
+            _ => eprintln!("note: route {route}: the key is not confirmed: {why}"),
+        }
+    }
+    if let Some(secret) = answer.secret.as_ref().filter(|_| answer.breaks_bots) {
+        bail!(
+            "the value is stored, and bots cannot answer with it: run `fleet-cluster secret set \
+             {}` with a working key",
+            display(&secret.name)
+        );
+    }
+    Ok(())
+}
+
 fn table(secrets: &[v1::Secret]) -> String {
     let rows = secrets.iter().map(|secret| {
         vec![
@@ -263,6 +284,7 @@ pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
             print(global.output, "SetSecretResponse", &answer, |_| {
                 stored(&shown, answer.unchanged)
             })?;
+            report_trials(&answer)?;
             if is_on_its_way(&shown) {
                 let fleet = secret.split('/').next().unwrap_or_default();
                 until_done(&client, &[Followed::new(fleet, shown.change_number)], follow).await?;

@@ -85,6 +85,7 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
     let mut stored = ListSecretsResponse::default();
     let mut rows = Vec::new();
     let mut uses = Vec::new();
+    let mut tried = Ok(());
     let (at_once, trial_seconds) = (args.at_once.unwrap_or_default(), args.trial.seconds());
     for (name, (variable, value)) in secrets {
         let row = vec![display(&name), variable.clone(), described(&value)];
@@ -98,6 +99,7 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
                 rows.len()
             );
         })?;
+        tried = tried.and(super::secret::report_trials(&answer));
         stored.secrets.extend(answer.secret);
         rows.push(row);
     }
@@ -118,5 +120,5 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
     numbers.dedup();
     let changes: Vec<Followed> =
         numbers.into_iter().map(|it| Followed::new(&args.fleet, it)).collect();
-    until_done(client, &changes, args.follow).await
+    until_done(client, &changes, args.follow).await.and(tried)
 }

@@ -14,7 +14,7 @@ use fleet_proto::{
 };
 use tonic::{Code, Status};
 
-use super::{Goal, Verdict};
+use super::{Goal, Verdict, bot};
 use crate::lookup::display_agent;
 
 /// Longest wait for the first login of a channel. An outage of the service must not fail a wait.
@@ -129,7 +129,9 @@ fn working(
     let (verdict, ready_for) = trial();
     match verdict {
         Verdict::Done if request.ignore_logins => serving(agent, request),
-        Verdict::Done => logins(agent, ready_for).unwrap_or_else(|| serving(agent, request)),
+        Verdict::Done => logins(agent, ready_for)
+            .or_else(|| bot::obstacle(agent, request, ready_for))
+            .unwrap_or_else(|| serving(agent, request)),
         Verdict::Failed if agent.state_message.is_empty() => {
             Standing::Failed("ended by itself, and was started again".into())
         }

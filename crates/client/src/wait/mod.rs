@@ -4,10 +4,12 @@
 //! 0.4.0 lacks these calls, so the caller then runs the same code on the answers of that leader.
 //!
 //! - `goal.rs` and `trial.rs` judge one agent, and `agents.rs` all agents of a wait.
+//! - `bot.rs` has the further proof that a bot owes.
 //! - `waiting.rs` repeats the looks until there is a verdict.
 //! - `caller.rs` is the caller's side.
 
 mod agents;
+mod bot;
 mod caller;
 mod goal;
 mod trial;
@@ -25,6 +27,7 @@ use fleet_proto::{
 use tonic::{Code, Status};
 
 pub use self::{
+    bot::proves_bots,
     caller::{Purge, follow, follow_purge},
     goal::{has_exited, is_moving, state_in_words, state_name},
     waiting::{Source, Visit, Waiting},

@@ -13,6 +13,7 @@
 //! - `backups/` makes backups to the target.
 //! - `tasks/` gives tasks to agents, and fires schedules.
 //! - `usage.rs` commits the tokens that agents have used, and `ledger.rs` sums them up.
+//! - `trials.rs` lets nodes try new keys, and the models of bots.
 //! - `purges.rs` carries the purges of fleets through.
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `signs/` collects the measurements that show a sick node.
@@ -47,6 +48,7 @@ mod purges;
 mod raft_members;
 mod signs;
 pub mod tasks;
+pub mod trials;
 mod usage;
 mod voters;
 

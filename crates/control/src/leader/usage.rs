@@ -49,6 +49,8 @@ pub struct Meters {
     pub ledger: Ledger,
     /// Counts the changes of usage and reservations.
     version: AtomicU64,
+    /// The latest trial calls to the models of bots.
+    pub trials: super::trials::Results,
     /// The most that the open calls of each node may still use.
     reserved: Mutex<BTreeMap<NodeId, Reservations>>,
     /// Reasons why the entries of nodes with routes do not work.

@@ -58,6 +58,19 @@ impl Failed {
     }
 }
 
+/// Describes a failed connection, in words that follow the provider's name.
+pub(super) fn why_unreachable(error: &dyn std::error::Error) -> String {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
+    }
+    let mut why: String = format!("does not answer: {cause}");
+    if why.contains("UnknownIssuer") {
+        why += "; state the root certificate in the route's `ca`, or install it on the node";
+    }
+    why
+}
+
 /// A call to one target. Dropping the value counts the call, and notes its result.
 pub(super) struct Attempt {
     meter: Meter,
@@ -127,15 +140,7 @@ impl Attempt {
     }
 
     fn unreachable(&mut self, error: &dyn std::error::Error) -> Failed {
-        let mut cause: &dyn std::error::Error = error;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
-        }
-        let mut why: String = format!("does not answer: {cause}");
-        if why.contains("UnknownIssuer") {
-            why += "; state the root certificate in the route's `ca`, or install it on the node";
-        }
-        self.fail("unreachable", &why)
+        self.fail("unreachable", &why_unreachable(error))
     }
 
     /// Judges an answer with the status of an error.

@@ -15,6 +15,7 @@
 //! - `meter.rs` counts a call, with `scanner.rs`, `figures.rs` and `estimate.rs`.
 //! - `counters.rs` sums the counts up until the leader has them.
 //! - `service.rs` receives the routes from the leader.
+//! - `trial.rs` tries a key and a model with a short call of its own.
 //!
 //! This folder may import `http_api` and the folders before it.
 
@@ -37,10 +38,12 @@ mod request;
 mod scanner;
 mod service;
 mod target;
+mod trial;
 mod upstream;
 
 pub use entry::Entry;
 pub use listener::{Listening, bind, listen};
+pub use trial::try_model;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 type Body = http_body_util::combinators::UnsyncBoxBody<hyper::body::Bytes, Error>;

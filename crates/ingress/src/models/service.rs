@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fleet_proto::host::{
     ReadCountersRequest, ReadCountersResponse, SetRoutesRequest, SetRoutesResponse,
-    model_entry_service_server::ModelEntryService,
+    TryModelRequest, TryModelResponse, model_entry_service_server::ModelEntryService,
 };
 use fleet_types::Timestamp;
 use tonic::{Request, Response, Status};
@@ -24,6 +24,15 @@ impl ModelEntryService for Entry {
         }
         self.routes.send_replace(Some(Arc::new(request)));
         Ok(Response::new(SetRoutesResponse {}))
+    }
+
+    async fn try_model(
+        &self,
+        request: Request<TryModelRequest>,
+    ) -> Result<Response<TryModelResponse>, Status> {
+        let trial = Box::pin(self.try_route(request.into_inner())).await;
+        let trial = trial.ok_or_else(|| Status::invalid_argument("the request lacks its route"))?;
+        Ok(Response::new(TryModelResponse { trial: Some(trial) }))
     }
 
     async fn read_counters(

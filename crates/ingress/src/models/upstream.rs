@@ -7,6 +7,7 @@ use std::{
 };
 
 use fleet_client::outbound::{self, Options};
+use fleet_proto::error::is_parked;
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
 use futures::{FutureExt, future::BoxFuture};
 use http::{Request, Response, Uri};
@@ -52,7 +53,11 @@ async fn connect_agent(backend: &dyn Backend, uri: &Uri) -> Result<Box<dyn Conne
     let end = Instant::now() + CONNECTING_MAX / 3 * 2;
     loop {
         match backend.open_route(&id).await {
-            Err(refusal) if refusal.code() == Code::Unavailable && Instant::now() < end => {
+            Err(refusal)
+                if refusal.code() == Code::Unavailable
+                    && !is_parked(&refusal)
+                    && Instant::now() < end =>
+            {
                 sleep(PAUSE).await
             }
             opened => return opened.map_err(|refusal| refusal.message().into()),
@@ -105,6 +110,14 @@ fn pool(connector: Connector) -> Pool {
         .pool_idle_timeout(IDLE_MAX)
         .pool_max_idle_per_host(32)
         .build(connector)
+}
+
+/// Sends a request over a connection of its own, which needs no node.
+pub(super) async fn send_once(
+    request: Request<Body>,
+    options: Options,
+) -> Result<Response<Incoming>, legacy::Error> {
+    pool(Connector::Urls(Arc::new(options))).request(request).await
 }
 
 /// The connections of this node to providers.

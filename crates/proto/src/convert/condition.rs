@@ -21,6 +21,7 @@ pub fn condition(condition: &Condition) -> AgentCondition {
         reason: reason(condition.reason()).into(),
         since: condition.since.map(timestamp),
         message: condition.message().into(),
+        model_trial: None,
     }
 }
 

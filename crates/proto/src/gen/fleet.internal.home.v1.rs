@@ -49,7 +49,7 @@ impl ::prost::Name for ConfirmCopiesRequest {
         "/fleet.internal.home.v1.ConfirmCopiesRequest".into()
     }
 }
-/// The copy of a HOME whose agent does not run.
+/// The copy of a HOME whose agent has written nothing lately.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestingCopy {
     /// Name of the fleet.
@@ -59,6 +59,9 @@ pub struct RestingCopy {
     #[prost(string, tag = "2")]
     pub agent: ::prost::alloc::string::String,
     /// `base` of the last complete response.
+    ///
+    /// 0 asks whether a first copy should wait, because a new agent is about to get its HOME. Release
+    /// 0.4.0 answers false.
     #[prost(uint64, tag = "3")]
     pub base: u64,
 }
@@ -433,7 +436,7 @@ pub struct SyncEnd {
     /// the node's processor time.
     #[prost(uint64, tag = "6")]
     pub pause_ms: u64,
-    /// True if the agent does not run, and the caller may call ConfirmCopies instead of Sync.
+    /// True if the caller may call ConfirmCopies instead of Sync.
     #[prost(bool, tag = "7")]
     pub is_resting: bool,
     /// Identifies the line of states to which this state belongs; 0 from a node of release 0.2.0.
@@ -581,10 +584,10 @@ pub mod home_copy_service_client {
                 );
             self.inner.streaming(req, path, codec).await
         }
-        /// Confirms that copies are still equal to their HOMEs, so that one call serves all stopped agents
+        /// Confirms that copies are still equal to their HOMEs, so that one call serves all quiet agents
         /// of a node.
         ///
-        /// The caller names only copies whose last response had `is_resting`.
+        /// The caller names only copies whose last response had `is_resting`, and first copies.
         pub async fn confirm_copies(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmCopiesRequest>,
@@ -676,10 +679,10 @@ pub mod home_copy_service_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SyncRequest>>,
         ) -> std::result::Result<tonic::Response<Self::SyncStream>, tonic::Status>;
-        /// Confirms that copies are still equal to their HOMEs, so that one call serves all stopped agents
+        /// Confirms that copies are still equal to their HOMEs, so that one call serves all quiet agents
         /// of a node.
         ///
-        /// The caller names only copies whose last response had `is_resting`.
+        /// The caller names only copies whose last response had `is_resting`, and first copies.
         async fn confirm_copies(
             &self,
             request: tonic::Request<super::ConfirmCopiesRequest>,

@@ -272,6 +272,52 @@ impl ::prost::Name for Reserved {
         "/fleet.internal.host.v1.Reserved".into()
     }
 }
+/// Request for ModelEntryService.TryModel.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TryModelRequest {
+    /// The fleet's routes, keys and prices, which the node may not have yet.
+    #[prost(message, optional, tag = "1")]
+    pub fleet: ::core::option::Option<FleetRoutes>,
+    /// Name of the route.
+    #[prost(string, tag = "2")]
+    pub route: ::prost::alloc::string::String,
+    /// The agent that pays, as "fleet/agent". Empty for a free call, which only lists the models.
+    #[prost(string, tag = "3")]
+    pub agent: ::prost::alloc::string::String,
+    /// Name of the agent's model.
+    #[prost(string, tag = "4")]
+    pub model: ::prost::alloc::string::String,
+    /// True if the agent is a bot, whose model must be able to chat.
+    #[prost(bool, tag = "5")]
+    pub is_bot: bool,
+}
+impl ::prost::Name for TryModelRequest {
+    const NAME: &'static str = "TryModelRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryModelRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryModelRequest".into()
+    }
+}
+/// Response of ModelEntryService.TryModel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TryModelResponse {
+    /// The result.
+    #[prost(message, optional, tag = "1")]
+    pub trial: ::core::option::Option<super::super::super::v1::ModelTrial>,
+}
+impl ::prost::Name for TryModelResponse {
+    const NAME: &'static str = "TryModelResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.TryModelResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.TryModelResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod model_entry_service_client {
     #![allow(
@@ -424,6 +470,36 @@ pub mod model_entry_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Makes one short call through a route, and counts the call like one of the agent.
+        pub async fn try_model(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TryModelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryModelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.ModelEntryService/TryModel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.ModelEntryService",
+                        "TryModel",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -453,6 +529,14 @@ pub mod model_entry_service_server {
             request: tonic::Request<super::ReadCountersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReadCountersResponse>,
+            tonic::Status,
+        >;
+        /// Makes one short call through a route, and counts the call like one of the agent.
+        async fn try_model(
+            &self,
+            request: tonic::Request<super::TryModelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TryModelResponse>,
             tonic::Status,
         >;
     }
@@ -609,6 +693,51 @@ pub mod model_entry_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadCountersSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.ModelEntryService/TryModel" => {
+                    #[allow(non_camel_case_types)]
+                    struct TryModelSvc<T: ModelEntryService>(pub Arc<T>);
+                    impl<
+                        T: ModelEntryService,
+                    > tonic::server::UnaryService<super::TryModelRequest>
+                    for TryModelSvc<T> {
+                        type Response = super::TryModelResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TryModelRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ModelEntryService>::try_model(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TryModelSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -7882,6 +8011,43 @@ impl ::prost::Name for TryProvidersResponse {
         "/fleet.internal.host.v1.TryProvidersResponse".into()
     }
 }
+/// Request for MachineService.GetSchema.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSchemaRequest {
+    /// Name of the runtime.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+    /// An installed version.
+    #[prost(string, tag = "2")]
+    pub version: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetSchemaRequest {
+    const NAME: &'static str = "GetSchemaRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetSchemaRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetSchemaRequest".into()
+    }
+}
+/// Response of MachineService.GetSchema.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSchemaResponse {
+    /// A JSON Schema; empty if the installation has none.
+    #[prost(string, tag = "1")]
+    pub schema_json: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetSchemaResponse {
+    const NAME: &'static str = "GetSchemaResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetSchemaResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetSchemaResponse".into()
+    }
+}
 /// The result of the echo of a large message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -8174,6 +8340,33 @@ pub mod machine_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the schema of the configuration of an installed runtime.
+        pub async fn get_schema(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSchemaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.MachineService/GetSchema",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.MachineService", "GetSchema"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -8229,6 +8422,14 @@ pub mod machine_service_server {
             request: tonic::Request<super::TryProvidersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::TryProvidersResponse>,
+            tonic::Status,
+        >;
+        /// Returns the schema of the configuration of an installed runtime.
+        async fn get_schema(
+            &self,
+            request: tonic::Request<super::GetSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSchemaResponse>,
             tonic::Status,
         >;
     }
@@ -8565,6 +8766,51 @@ pub mod machine_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TryProvidersSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.MachineService/GetSchema" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSchemaSvc<T: MachineService>(pub Arc<T>);
+                    impl<
+                        T: MachineService,
+                    > tonic::server::UnaryService<super::GetSchemaRequest>
+                    for GetSchemaSvc<T> {
+                        type Response = super::GetSchemaResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSchemaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MachineService>::get_schema(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSchemaSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -311,7 +311,7 @@ impl ::prost::Name for ListUsageResponse {
         "/fleet.v1.ListUsageResponse".into()
     }
 }
-/// The known problems of a route. Nodes judge a provider by the calls of agents, and send no probes.
+/// The known problems of a route. Nodes judge a provider by the calls of agents, and by trial calls.
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct RouteHealth {
@@ -416,6 +416,85 @@ impl ::prost::Name for ModelPrice {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ModelPrice".into()
+    }
+}
+/// The result of one short call with which a node tries a key and a model.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ModelTrial {
+    /// The result.
+    #[prost(enumeration = "model_trial::State", tag = "1")]
+    pub state: i32,
+    /// The cause and the remedy in words. Empty after an answer.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ModelTrial`.
+pub mod model_trial {
+    /// The result of a trial call.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not set.
+        Unspecified = 0,
+        /// There is no result yet.
+        Pending = 1,
+        /// The provider has answered.
+        Answered = 2,
+        /// The key is missing, or the provider refuses the key or the account.
+        KeyRefused = 3,
+        /// The provider lacks the model, or refuses a chat with the model.
+        ModelRefused = 4,
+        /// The provider is unreachable, overloaded or broken.
+        Unavailable = 5,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Pending => "STATE_PENDING",
+                Self::Answered => "STATE_ANSWERED",
+                Self::KeyRefused => "STATE_KEY_REFUSED",
+                Self::ModelRefused => "STATE_MODEL_REFUSED",
+                Self::Unavailable => "STATE_UNAVAILABLE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_PENDING" => Some(Self::Pending),
+                "STATE_ANSWERED" => Some(Self::Answered),
+                "STATE_KEY_REFUSED" => Some(Self::KeyRefused),
+                "STATE_MODEL_REFUSED" => Some(Self::ModelRefused),
+                "STATE_UNAVAILABLE" => Some(Self::Unavailable),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for ModelTrial {
+    const NAME: &'static str = "ModelTrial";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ModelTrial".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ModelTrial".into()
     }
 }
 /// Generated client implementations.
@@ -4495,6 +4574,9 @@ pub struct AgentCondition {
     /// The finding in words, which may change between releases. Empty for REASON_SERVING.
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
+    /// The latest trial call to the model of a bot. Absent if the present leader has asked for none.
+    #[prost(message, optional, tag = "5")]
+    pub model_trial: ::core::option::Option<ModelTrial>,
 }
 /// Nested message and enum types in `AgentCondition`.
 pub mod agent_condition {
@@ -24174,6 +24256,16 @@ pub struct SetSecretResponse {
     /// True if the secret had this value already, so that the call has changed nothing.
     #[prost(bool, tag = "90")]
     pub unchanged: bool,
+    /// Results of the trial calls through the routes that use the secret, by route. The call waits up
+    /// to 3 seconds for them, and stores the value whatever they are.
+    #[prost(btree_map = "string, message", tag = "91")]
+    pub route_trials: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ModelTrial,
+    >,
+    /// True if a provider has refused the value, and a running bot needs that route.
+    #[prost(bool, tag = "92")]
+    pub breaks_bots: bool,
 }
 impl ::prost::Name for SetSecretResponse {
     const NAME: &'static str = "SetSecretResponse";
@@ -25548,6 +25640,9 @@ pub struct WaitForAgentsRequest {
     pub end_when_stalled: bool,
     /// If true, the call ignores logins at chat services. Otherwise it waits up to 20 seconds for
     /// channels that connect, and fails if a service rejects a password or token.
+    ///
+    /// Unless this field is true, a bot reaches GOAL_READY and GOAL_SERVING only after its model has
+    /// answered a short paid call, and all its channels are connected.
     #[prost(bool, tag = "11")]
     pub ignore_logins: bool,
 }

@@ -9,9 +9,10 @@ use fleet_host::Readiness;
 use fleet_proto::{
     convert::api::{HOMES, count},
     host::{
-        EchoRequest, EchoResponse, GetReadinessRequest, GetReadinessResponse, ReadLoadRequest,
-        ReadLoadResponse, TryNodeRequest, TryNodeResponse, TryPortsRequest, TryPortsResponse,
-        TryProvidersRequest, TryProvidersResponse, machine_service_server::MachineService,
+        EchoRequest, EchoResponse, GetReadinessRequest, GetReadinessResponse, GetSchemaRequest,
+        GetSchemaResponse, ReadLoadRequest, ReadLoadResponse, TryNodeRequest, TryNodeResponse,
+        TryPortsRequest, TryPortsResponse, TryProvidersRequest, TryProvidersResponse,
+        machine_service_server::MachineService,
     },
 };
 use fleet_raft::Node;
@@ -94,6 +95,17 @@ impl MachineService for Service {
         request: Request<TryNodeRequest>,
     ) -> Result<Response<TryNodeResponse>, Status> {
         Ok(Response::new(self.witness.try_node(request.into_inner()).await))
+    }
+
+    async fn get_schema(
+        &self,
+        request: Request<GetSchemaRequest>,
+    ) -> Result<Response<GetSchemaResponse>, Status> {
+        let GetSchemaRequest { runtime, version } = request.into_inner();
+        let host = self.agents.clone();
+        let read = move || host.runtimes().read_schema(&runtime, &version).unwrap_or_default();
+        let schema_json = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::other)?;
+        Ok(Response::new(GetSchemaResponse { schema_json }))
     }
 
     async fn try_providers(

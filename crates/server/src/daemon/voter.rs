@@ -118,6 +118,7 @@ impl Daemon {
             board: Default::default(),
             deliveries: Default::default(),
             shared_bots: Default::default(),
+            schemas: Default::default(),
         });
         fleet_api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })

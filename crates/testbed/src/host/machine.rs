@@ -74,6 +74,13 @@ impl ScriptedHost {
 
 #[tonic::async_trait]
 impl MachineService for ScriptedHost {
+    async fn get_schema(
+        &self,
+        _: Request<host::GetSchemaRequest>,
+    ) -> Answer<host::GetSchemaResponse> {
+        Ok(Response::new(host::GetSchemaResponse::default()))
+    }
+
     async fn try_node(
         &self,
         request: Request<host::TryNodeRequest>,

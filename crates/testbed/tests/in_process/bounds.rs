@@ -55,8 +55,9 @@ fn update(fleet: Fleet) -> v1::UpdateFleetRequest {
 }
 
 async fn take_on(bed: &Testbed, fleet: &Fleet) {
-    bed.create_fleet_with("f", fleet.clone()).await;
+    // The key comes first, so that no node tries it at a made-up address.
     SecretServiceClient::new(bed.admin()).set_secret(set_key()).await.unwrap();
+    bed.create_fleet_with("f", fleet.clone()).await;
 }
 
 /// Returns the bound that a refusal names, or else its reason.

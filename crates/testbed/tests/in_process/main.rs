@@ -25,6 +25,7 @@ mod http_tasks;
 mod loops;
 mod management;
 mod manifests;
+mod mistakes;
 mod model_counts;
 mod models;
 mod moves;

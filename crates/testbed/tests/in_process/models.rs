@@ -45,7 +45,8 @@ fn a_route_adds_the_key_and_ends_with_the_budget() {
             assert_eq!(agent.post(PATH, &question).await.json(200)["id"], "c1");
         }
         assert_eq!(agent.post(PATH, &question).await.json(402)["error"]["code"], "budget_spent");
-        let seen = provider.requests();
+        let mut seen = provider.requests();
+        assert_eq!(seen.remove(0).uri(), "/v1/models", "the trial of the key");
         assert_eq!(seen.len(), 2);
         assert_eq!(seen[0].uri(), "/v1/chat/completions");
         assert_eq!(seen[0].headers()["authorization"], format!("Bearer {KEY}"));

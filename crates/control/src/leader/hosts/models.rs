@@ -13,20 +13,20 @@ use fleet_core::{
     model::{Quota, Spent},
     rules::RULES_OF_MODELS,
 };
-use fleet_proto::{
-    convert::{models, usage::prices},
-    host::{
-        Addressee, Allowance, FleetRoutes, ReadCountersRequest, SetRoutesRequest,
-        model_entry_service_client::ModelEntryServiceClient,
-    },
+use fleet_proto::host::{
+    Addressee, Allowance, FleetRoutes, ReadCountersRequest, SetRoutesRequest,
+    model_entry_service_client::ModelEntryServiceClient,
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Day, FleetName, NodeId, SecretName};
+use fleet_types::{AgentId, Day, FleetName, NodeId, Timestamp};
 use tonic::{Status, transport::Channel};
 
 use super::changes::ChangeQueue;
-use crate::auth::sealing::open;
-use crate::leader::{Leader, driver::FULL_PASS};
+use crate::leader::{
+    Leader,
+    driver::FULL_PASS,
+    trials::{Trials, routes_with_keys},
+};
 
 /// Pause between two exchanges with a host. A fleet can exceed its budget by the calls that begin
 /// on other nodes within two such pauses.
@@ -72,17 +72,13 @@ struct Exchange<'a> {
     counts: bool,
     /// The log index, the version of the meters and the minute from which `sent` follows.
     basis: [u64; 3],
+    /// Time at which the leader began to talk to the host.
+    began: Timestamp,
 }
 
 impl Exchange<'_> {
     fn node(&self) -> NodeId {
         NodeId(self.addressee.node_id)
-    }
-
-    /// Returns the value of a secret that the fleet asks for; none if the secret has no value.
-    fn key(&self, state: &State, fleet: &Fleet, name: &SecretName) -> Option<String> {
-        let version = *state.settings(fleet, fleet.config_revision).secret_values.get(name)?;
-        open(&self.leader.secrets.sealing, &state.secret(&fleet.name, name)?.with_version(version)?)
     }
 
     fn fleet_routes(
@@ -96,9 +92,6 @@ impl Exchange<'_> {
             LazyCell::new(|| self.leader.meters.ledger.spending(state, &fleet.name, day));
         let elsewhere = |agent: Option<&AgentId>| spending.without_run(agent, Some(self.read.0));
         let has_budget: bool = fleet.models.budgets().next().is_some();
-        let keys = fleet.models.routes.iter().filter_map(|(name, route)| {
-            Some((name.to_string(), self.key(state, fleet, route.secret.as_ref()?)?))
-        });
         let of_agent = |id: &&AgentId| {
             let (tokens_per_day, quota): (u64, Quota) = state
                 .agent(id)
@@ -112,19 +105,14 @@ impl Exchange<'_> {
             (id.agent.to_string(), own)
         };
         FleetRoutes {
-            routes: models::routes(&fleet.models),
-            keys: keys.collect(),
-            secrets: (fleet.models.routes.values().flat_map(|it| it.options.secrets()))
-                .filter_map(|name| Some((name.to_string(), self.key(state, fleet, name)?)))
-                .collect(),
             allowance: Some(allowance(fleet.models.tokens_per_day, fleet.models.quota, || {
                 elsewhere(None)
             })),
-            prices: prices(&fleet.models.prices),
             nodes: if has_budget { nodes_of(state, &fleet.name) } else { 0 },
             reserved_elsewhere: has_budget
                 .then(|| self.leader.meters.reserved_elsewhere(self.node(), &fleet.name)),
             agents: agents.iter().map(of_agent).collect(),
+            ..routes_with_keys(state, fleet, &self.leader.secrets.sealing)
         }
     }
 
@@ -163,6 +151,27 @@ impl Exchange<'_> {
         Ok(())
     }
 
+    /// Tries the models of new bots and of bots whose route has changed, so that `status` names a
+    /// mistake even if nobody waits. An election or a failover must cost no call.
+    fn try_bots(&self, previous: Option<&SetRoutesRequest>) {
+        let Leader { raft, identity, secrets, meters, .. } = self.leader;
+        let trials = Trials { identity, keys: &secrets.sealing, meters };
+        raft.read(|state| {
+            let agents = state.placed_on(self.node()).filter_map(|id| state.agent(id));
+            for agent in agents.filter(|it| it.spec.bot.is_some()) {
+                let [old, new] = [previous, self.sent.as_ref()].map(|all| {
+                    let fleet = all?.fleets.get(agent.id.fleet.as_str())?;
+                    fleet.routes.get(agent.spec.route()?.as_str())
+                });
+                if old.is_some() && old != new {
+                    trials.try_bot(state, agent, Some(tokio::time::Instant::now()));
+                } else if agent.created >= self.began {
+                    trials.try_bot(state, agent, None);
+                }
+            }
+        });
+    }
+
     async fn step(&mut self) -> Result<(), Status> {
         if self.sent.is_none() || self.counts {
             self.read_counters().await?;
@@ -176,9 +185,10 @@ impl Exchange<'_> {
         let routes = self.leader.raft.read(|state| self.routes(state));
         self.counts |= !routes.fleets.is_empty();
         if self.sent.as_ref() != Some(&routes) {
-            self.sent = None;
+            let previous = self.sent.take();
             self.client.set_routes(routes.clone()).await?;
             self.sent = Some(routes);
+            self.try_bots(previous.as_ref());
         }
         Ok(())
     }
@@ -200,6 +210,7 @@ pub(super) async fn run(
         sent: None,
         counts: false,
         basis: [0; 3],
+        began: clock::now(),
     };
     let node = exchange.node();
     let knows_models = |state: &State| {

@@ -87,7 +87,7 @@ struct Run {
     of_provider: u32,
     /// The agent of all calls; none if there are several agents.
     only_agent: Option<AgentId>,
-    /// The latest refusal of the key or the account.
+    /// The latest refusal of the key or the account. For an agent, the refusal of a trial call.
     refusal: Option<String>,
     last_why: String,
     first_at: Instant,
@@ -145,6 +145,9 @@ impl Run {
         let which: String = match (scope, &self.refusal) {
             (Scope::Route, Some(why)) => {
                 return Some(format!("the provider refuses the key or the account ({why})"));
+            }
+            (Scope::Agent(..), Some(why)) => {
+                return Some(format!("the provider refuses a chat with its model ({why})"));
             }
             _ if self.calls < FAILURES_MIN => return None,
             (Scope::Route | Scope::Model(_), _) if !is_general => return None,
@@ -217,6 +220,34 @@ impl Failures {
             && let Some(oldest) = models.min_by_key(|(_, run)| run.last_at).map(|it| it.0.clone())
         {
             runs.remove(&oldest);
+        }
+    }
+
+    /// Notes the result of a trial call.
+    ///
+    /// One refusal is a problem, because no customer's request can have caused it. A success does
+    /// not end the failures of the agent's own requests, which are larger and offer tools.
+    pub(super) fn note_trial(&self, subject: &Subject, fault: Option<&Fault>) {
+        let mut all = self.runs();
+        let runs = all.entry(subject.key()).or_default();
+        let Some(fault) = fault else {
+            runs.retain(|scope, run| match scope {
+                Scope::Route => false,
+                // The agent may have left a failing model for this one.
+                Scope::Model(name) => {
+                    *name != subject.model && run.only_agent.as_ref() != Some(&subject.agent)
+                }
+                Scope::Agent(id, _) => *id != subject.agent || run.refusal.is_none(),
+            });
+            return;
+        };
+        // The model gets no run, because that problem would outlast the choice of another model.
+        let is_of_agent = fault.cause == Cause::Model || fault.cause.is_in_request();
+        let scope = if is_of_agent { subject.agent_scope() } else { Scope::Route };
+        let run = runs.entry(scope).or_insert_with(|| Run::new(&subject.agent));
+        run.add(&subject.agent, fault, is_of_agent);
+        if is_of_agent {
+            run.refusal = Some(fault.why.clone());
         }
     }
 

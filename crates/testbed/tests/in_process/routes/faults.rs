@@ -123,6 +123,7 @@ fn a_fallback_hides_every_fault_of_the_provider() {
             let expected = String::from_utf8_lossy(tried.body()).replace("large", "small");
             assert_eq!(spare.take()[1].body(), &expected);
             set_secret(bed, "key", &format!("{KEY}{number}")).await;
+            assert_eq!([first.take().len(), spare.take().len()], [1, 1], "the trials of the key");
         }
         // No fallback follows the first output, and none changes the model of embeddings.
         first.answer(Reply(200, EVENTS, &[WORD, OVERLOADED]));

@@ -50,9 +50,11 @@ async fn set_secret(bed: &Testbed, name: &str, value: &str) {
 
 /// Creates the fleet `f` and the agent `f/a`. Returns the agent's client.
 async fn agent_with(bed: &Testbed, routes: &[(&str, ModelRoute)]) -> Client {
+    // The key comes first, so that the provider gets no trial call.
+    set_secret(bed, "key", KEY).await;
     bed.create_fleet_with("f", fleet(routes)).await;
     let node = bed.node(bed.create_agent("f/a").await);
-    set_secret(bed, "key", KEY).await;
+    pass(2).await;
     node.for_agents().with_bearer(&node.key_of("f/a"))
 }
 

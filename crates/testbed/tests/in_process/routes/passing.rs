@@ -78,6 +78,7 @@ fn azure_works_through_a_proxy_and_with_a_private_ca() {
         set_secret(bed, "login", "user:wrong").await;
         call().await.json(502);
         set_secret(bed, "login", "user:word").await;
+        assert_eq!(provider.take().len(), 1, "the trial of the login");
         provider.answer(Reply(500, JSON, &["R2F0ZXdheVRva2Vu"]));
         assert_eq!(call().await.body, "*".repeat(16));
         let seen: [_; 2] = provider.take().try_into().unwrap();

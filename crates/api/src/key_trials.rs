@@ -1,0 +1,49 @@
+//! Tries the new key of a route at once, so that no customer finds the mistake.
+
+use std::time::Duration;
+
+use fleet_control::leader::trials::{Trials, pending};
+use fleet_proto::v1::{SetSecretResponse, model_trial::State as Verdict};
+use fleet_types::{FleetName, SecretName};
+use tokio::time::{Instant, timeout_at};
+
+use crate::Api;
+
+/// Time after which `SetSecret` answers without a result, because clients repeat a call after 5 s.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Api {
+    pub(crate) fn trials(&self) -> Trials<'_> {
+        Trials { identity: &self.identity, keys: &self.secrets.sealing, meters: &self.meters }
+    }
+
+    /// Tries the routes that use a secret, and returns a response with only the results.
+    pub(crate) async fn try_key(
+        &self,
+        fleet: &FleetName,
+        secret: &SecretName,
+        began: Instant,
+    ) -> SetSecretResponse {
+        let own = self.raft.id();
+        let mut calls = Vec::new();
+        self.raft.read(|state| {
+            let Some(fleet) = state.fleets().get(fleet) else { return };
+            for name in fleet.models.routes_with(secret) {
+                // The owner sets the secrets of a route one by one.
+                if fleet.models.routes[name].secrets().all(|it| state.has_value(fleet, it)) {
+                    let (call, has_bots) = self.trials().try_key(state, fleet, name, own);
+                    // A slow call goes on, so that `status` names a late refusal.
+                    calls.push((name.to_string(), tokio::spawn(call), has_bots));
+                }
+            }
+        });
+        let mut response = SetSecretResponse::default();
+        for (route, call, has_bots) in calls {
+            let ended = timeout_at(began + RESULT_TIMEOUT, call).await;
+            let trial = ended.ok().and_then(Result::ok).unwrap_or_else(pending);
+            response.breaks_bots |= has_bots && trial.state() == Verdict::KeyRefused;
+            response.route_trials.insert(route, trial);
+        }
+        response
+    }
+}

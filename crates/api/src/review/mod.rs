@@ -1,0 +1,173 @@
+//! Names the keys and the files in definitions that a runtime would refuse or ignore.
+//!
+//! Such a mistake refuses a bot. Other agents get a warning, because releases have accepted their
+//! definitions. `schemas.rs` fetches the schemas from the nodes.
+
+mod schemas;
+
+use std::collections::{BTreeMap, btree_map::Entry};
+
+use fleet_core::{AgentSpec, ChangeFleet, Lifecycle, State, model::Bundle};
+use fleet_definition::{config_merge, directives};
+use fleet_proto::error::{Part, invalid_field};
+use fleet_types::{AgentId, RuntimeName};
+use tonic::Status;
+
+use self::schemas::Lookup;
+pub use self::schemas::Schemas;
+use crate::{Api, fleet::FleetDefaults};
+
+/// Most warnings of one call.
+const WARNINGS_MAX: usize = 100;
+/// Most mistakes in one refusal, which travels in a header.
+const MISTAKES_MAX: usize = 8;
+
+/// An agent of a call, with the settings of its fleet.
+pub(crate) struct Stated<'a> {
+    pub(crate) id: AgentId,
+    pub(crate) spec: &'a AgentSpec,
+    pub(crate) fleet: &'a FleetDefaults,
+    /// The fleet's files that the state may lack.
+    pub(crate) bundles: &'a [Bundle],
+}
+
+impl Stated<'_> {
+    fn paths<'a>(&'a self, state: &'a State) -> Vec<&'a str> {
+        let bundle = |digest: &String| {
+            let stated = self.bundles.iter().find(|it| it.digest == *digest);
+            stated.or_else(|| state.bundle(&self.id.fleet, digest))
+        };
+        let bundles = [&self.fleet.shared.files, &self.spec.files].into_iter().filter_map(bundle);
+        bundles.flat_map(|it| it.files.iter()).map(|file| file.path.as_str()).collect()
+    }
+}
+
+/// The findings about the agents of a call.
+#[derive(Default)]
+pub(crate) struct Review {
+    /// The first agent and the number of agents, by the text of their warning.
+    warnings: BTreeMap<String, (AgentId, usize)>,
+    /// The schemas by runtime and stated version, because a search visits all nodes.
+    schemas: BTreeMap<(RuntimeName, Option<String>), Lookup>,
+    /// The bots with mistakes. One bot stands for all that are alike.
+    pub(crate) refusals: Vec<(AgentId, Status)>,
+}
+
+impl Review {
+    fn warn(&mut self, alike: &[Stated<'_>], text: String) {
+        if self.warnings.len() < WARNINGS_MAX || self.warnings.contains_key(&text) {
+            self.warnings.entry(text).or_insert_with(|| (alike[0].id.clone(), 0)).1 += alike.len();
+        }
+    }
+
+    fn add(&mut self, alike: &[Stated<'_>], reason: &str, field: &str, mistakes: &[String]) {
+        let Stated { id, spec, .. } = &alike[0];
+        let texts = mistakes.iter().map(|it| format!("{} {it}", spec.runtime));
+        if spec.bot.is_none() {
+            texts.for_each(|text| self.warn(alike, text));
+        } else if !mistakes.is_empty() {
+            let why = texts.take(MISTAKES_MAX).collect::<Vec<_>>().join("\n  ");
+            self.refusals.push((id.clone(), invalid_field(reason, field, "", why)));
+        }
+    }
+
+    /// Returns one sentence for each warning.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let sentence = |(text, (first, count)): (&String, &(AgentId, usize))| match count - 1 {
+            0 => format!("agent {first}: {text}"),
+            more => format!("agent {first} and {more} more: {text}"),
+        };
+        self.warnings.iter().map(sentence).collect()
+    }
+
+    /// Returns the first refusal, or else the warnings.
+    pub(crate) fn into_result(self) -> Result<Vec<String>, Status> {
+        let Some((id, status)) = self.refusals.first() else { return Ok(self.warnings()) };
+        Err(Part { kind: "agent", subject: &id.to_string(), path: "" }.refused(status))
+    }
+}
+
+impl Api {
+    /// Reviews agents that have the same definition, as those of a `count` do.
+    async fn review_alike(&self, alike: &[Stated<'_>], review: &mut Review) {
+        let agent @ Stated { id, spec, fleet, .. } = &alike[0];
+        let Some(runtime) = self.runtimes.get(&spec.runtime) else { return };
+        let Some(table) = &runtime.schema else { return };
+        // Earlier checks have refused a text that is no JSON.
+        let config = config_merge::combine([fleet.config.as_str(), &spec.config]);
+        let config = directives::stripped(&config.unwrap_or_default());
+        let files = self.raft.read(|state| table.misplaced_files(&config, &agent.paths(state)));
+        review.add(alike, "FILES_INVALID", "agent.spec.files", &files);
+        if spec.bot.is_some() && spec.model.is_empty() {
+            let text = "the bot has no `model`, so nobody tries whether it can answer";
+            review.warn(alike, text.into());
+        }
+        if config.as_object().is_none_or(serde_json::Map::is_empty) {
+            return;
+        }
+        let whole = self.merged_config(&fleet.config, spec);
+        let mut keys = runtime.channels.as_ref().map_or(Vec::new(), |it| it.forgotten_in(&whole));
+        // An agent keeps its version unless the request states another one.
+        let kept = || self.raft.read(|state| state.agent(id)?.wanted().wants.version.clone());
+        let version = spec.wants.version.clone().or_else(kept);
+        if !table.file.is_empty() {
+            let version = version.as_ref().map(|it| it.as_str());
+            let lookup = match review.schemas.entry((spec.runtime.clone(), version.map(Into::into)))
+            {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(slot) => slot.insert(self.schema(&spec.runtime, version).await),
+            };
+            match lookup.clone() {
+                Lookup::Found(schema) => keys.extend(schema.check(&config)),
+                Lookup::Lacking(version) => {
+                    let text = format!(
+                        "its config is not checked, because no node has sent the schema of {} \
+                         {version}: build that runtime again with this release of fleet-cluster",
+                        spec.runtime
+                    );
+                    review.warn(alike, text);
+                }
+                Lookup::NotInstalled => {}
+            }
+        }
+        review.add(alike, "CONFIG_INVALID", "agent.spec.config_json", &keys);
+    }
+
+    /// Reviews the agents of a call.
+    pub(crate) async fn review(&self, agents: Vec<Stated<'_>>) -> Review {
+        let mut review = Review::default();
+        let groups: Vec<&[Stated<'_>]> =
+            agents.chunk_by(|a, b| a.id.fleet == b.id.fleet && a.spec == b.spec).collect();
+        for alike in groups {
+            Box::pin(self.review_alike(alike, &mut review)).await;
+        }
+        review
+    }
+
+    /// Reviews the agents that a change names, and those that get new keys or files of their fleet.
+    pub(crate) async fn review_change(
+        &self,
+        change: &ChangeFleet,
+        fleet: &FleetDefaults,
+        bundles: &[Bundle],
+    ) -> Result<Vec<String>, Status> {
+        let mut specs = BTreeMap::new();
+        self.raft.read(|state| {
+            let present = state.fleets().get(&change.fleet).filter(|_| !change.agents_only);
+            if present.is_some_and(|it| it.config != fleet.config || it.shared != fleet.shared) {
+                let agents = state.fleet_agents(&change.fleet);
+                let live = agents.filter(|it| it.lifecycle == Lifecycle::Live);
+                specs.extend(live.map(|it| (it.id.agent.clone(), (**it.wanted()).clone())));
+            }
+        });
+        for named in &change.agents {
+            specs.remove(&named.name);
+        }
+        let mut agents = Vec::new();
+        for (name, spec) in change.agents.iter().map(|it| (&it.name, &it.spec)).chain(&specs) {
+            let id = AgentId { fleet: change.fleet.clone(), agent: name.clone() };
+            agents.push(Stated { id, spec, fleet, bundles });
+        }
+        self.review(agents).await.into_result()
+    }
+}

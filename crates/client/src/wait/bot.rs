@@ -1,0 +1,72 @@
+//! Decides whether a ready bot is done. This module reads no clock.
+//!
+//! Problem: a gateway is ready with a wrong key, a wrong model or a dead channel.
+//!
+//! Choice: a bot's model must have answered a trial call, and the bot must serve.
+//!
+//! Guarantees: an obstacle that only a person can remove ends the wait with advice. The model comes
+//! before the link of an account, so that the advice to link hides no other fault.
+
+use std::time::Duration;
+
+use fleet_proto::v1::{
+    Agent, WaitForAgentsRequest, agent_condition::Reason, channel_status::State as Channel,
+    model_trial::State as Trial,
+};
+
+use super::{Goal, goal::Standing};
+use crate::lookup::display_agent;
+
+/// Time for which a provider or a chat service may fail before the wait does.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+/// Time in which the condition follows a raised budget.
+const BUDGET_DELAY: Duration = Duration::from_secs(2);
+
+/// Returns whether a wait asks bots for more than a ready process.
+pub fn proves_bots(request: &WaitForAgentsRequest) -> bool {
+    !request.ignore_logins
+        && matches!(request.goal(), Goal::Unspecified | Goal::Ready | Goal::Serving)
+}
+
+/// Judges a bot that has been ready for some time; none if it is done, and for other agents.
+pub(super) fn obstacle(
+    agent: &Agent,
+    request: &WaitForAgentsRequest,
+    ready_for: Duration,
+) -> Option<Standing> {
+    let spec = agent.spec.as_ref().filter(|it| it.bot.is_some() && proves_bots(request))?;
+    let condition = agent.condition.as_ref()?;
+    let name = display_agent(&agent.name);
+    let fails_after = |time: Duration, why: String| {
+        Some(if ready_for >= time { Standing::Failed(why) } else { Standing::Waits(why) })
+    };
+    let with_status = || format!("{}; `fleet-cluster status` names the remedy", condition.message);
+    if matches!(condition.reason(), Reason::BudgetSpent | Reason::PriceMissing) {
+        return fails_after(BUDGET_DELAY, with_status());
+    }
+    if let Some(trial) = condition.model_trial.as_ref().filter(|it| it.state() != Trial::Answered) {
+        let why = format!("no answer from its model {}: {}", spec.model, trial.message);
+        return match trial.state() {
+            Trial::KeyRefused | Trial::ModelRefused => Some(Standing::Failed(why)),
+            Trial::Unavailable => fails_after(OUTAGE_MAX, why),
+            _ => Some(Standing::Waits(why)),
+        };
+    }
+    let channel = |state| agent.channels.iter().find(|it| it.state() == state).map(|it| &it.name);
+    match condition.reason() {
+        _ if condition.serving => None,
+        Reason::ChannelNotLinked if channel(Channel::Connecting).is_none() => {
+            let channel = channel(Channel::NotLinked).map_or("CHANNEL", String::as_str);
+            Some(Standing::Failed(format!(
+                "it runs, and its channel {channel} awaits its link: run `fleet-cluster agent \
+                 login {name} {channel}`, and scan the code with the phone"
+            )))
+        }
+        Reason::ModelFailing | Reason::MessagesFailing => {
+            let advice = format!("a reply to `fleet-cluster agent send {name} hello` ends this");
+            fails_after(OUTAGE_MAX, format!("{}; {advice}", condition.message))
+        }
+        Reason::ChannelFailing => fails_after(OUTAGE_MAX, with_status()),
+        _ => Some(Standing::Waits(condition.message.clone())),
+    }
+}
