@@ -52,12 +52,36 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
         bots.cluster.ok(&find).is_empty().then_some(())
     });
 
+    admit_a_stranger(&mut bots)?;
+
     bots.order(&json!({"revoke": "polling0"}))?;
     let status = until(90, "the failing channel", || {
         Some(bots.cluster.cli(&["status"]).out).filter(|it| it.contains("Unauthorized"))
     });
     let log = bots.cluster.ok(&["agent", "logs", &name, "--lines", "2000"]);
     assert!(!format!("{status}{log}").contains("1000:polling0"), "{status}{log}");
+    Ok(())
+}
+
+/// Makes a bot for invited guests, which must say nothing to a stranger before the admission.
+fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
+    let name = agent(1);
+    assert_eq!(bots.cluster.cli_with(&["secret", "set", &name], "1000:polling1").code, 0);
+    let create = ["agent", "create", &name, "--runtime=nanobot", "--model=main/judge"];
+    let channel = "--channel=telegram,token=polling1,me=4711,server=http://10.87.0.254:8087";
+    bots.cluster.ok(&[&create[..], &["--audience=invited", channel]].concat());
+    let message = |number: u32| {
+        let text = format!("Q{number} C2 recall");
+        json!({"channel": "polling1", "customer": 2, "number": number, "text": text})
+    };
+    bots.order(&message(80))?;
+    until(60, "the waiting stranger", || {
+        bots.cluster.ok(&["agent", "admit", &name]).contains("Ada").then_some(())
+    });
+    bots.cluster.ok(&["agent", "admit", &name, "2"]);
+    bots.order(&message(81))?;
+    let (_, first) = bots.await_report(|it| it["kind"] == "text" && it["channel"] == "polling1")?;
+    assert_eq!(first["text"], "A81 R81");
     Ok(())
 }
 
