@@ -39,7 +39,7 @@ pub struct BotOptions {
     /// Chat service, like telegram,token=SECRET,me=4711; may be repeated
     ///
     /// The keys token, app_token and password name secrets. The other keys are account, server, me
-    /// and invited. Repeat me or invited for several ids. Keys that you leave out keep their values.
+    /// and invited. Repeat me or invited for several ids. Other keys keep their values.
     #[arg(long = "channel", value_name = "NAME[,KEY=VALUE]...")]
     channels: Vec<String>,
     /// People whom the bot answers: me, invited or everyone [default: me]
@@ -192,10 +192,10 @@ fn beginning(text: &str) -> String {
 
 /// Describes a bot, with one line for each setting.
 pub fn lines(bot: &Bot) -> String {
-    let guests = format!("{} messages a day each", bot.guest_limit_in_force());
+    let guests = bot.guest_limit_in_force().to_string();
     let mut facts = vec![
         ("audience", bot.audience_name().to_owned()),
-        ("guests", if bot.has_guests() { guests } else { String::new() }),
+        ("guest_messages_per_day", if bot.has_guests() { guests } else { String::new() }),
         ("allow", bot.allow.join(", ")),
         ("persona", beginning(&bot.persona)),
         ("skills", output::files(bot.skills.as_ref())),
@@ -206,7 +206,7 @@ pub fn lines(bot: &Bot) -> String {
         facts.push(("channel", Vec::from_iter([name.clone()].into_iter().chain(keys)).join(",")));
     }
     facts.retain(|(_, value)| !value.is_empty());
-    Vec::from_iter(facts.iter().map(|(key, value)| format!("{key}: {value}"))).join("\n")
+    facts.iter().map(|(key, value)| format!("\n  {key}: {value}")).collect()
 }
 
 #[cfg(test)]
