@@ -152,6 +152,8 @@ fn a_customer_links_whatsapp_admits_a_guest_gets_a_bill_and_leaves() {
         maria.sees(&format!("agent send cedar/bot {command}"), "Message from maria");
     }
     cedar.link(&maria, &["--relink"]);
+    // OpenClaw misses the end of a link while it still connects.
+    guest_gets("are you back", "are you back");
     cedar.whatsapp("unlink", "");
     cedar.await_channel("not linked");
     cedar.link(&maria, &[]);
