@@ -107,6 +107,9 @@ fn openclaw_takes_the_examples() {
     let example = |name: &str| {
         cluster_tests::checkout(&format!("examples/{name}.yaml")).display().to_string()
     };
+    for secret in ["support/provider", "support/telegram"] {
+        assert_eq!(cluster.cli_with(&["secret", "set", secret], "made-up").code, 0);
+    }
     // The plan compares the bot's configuration with the schema of the installed OpenClaw.
     cluster.ok(&["plan", &example("telegram")]);
     cluster.ok(&["apply", &example("team")]);
