@@ -152,7 +152,13 @@ impl Receiver {
     ///
     /// If the agent has left a HOME on this node, that HOME becomes a point. So does the copy, if
     /// the new state does not follow from the copy.
-    pub fn finish(mut self) -> Result<CopyLabel, StoreError> {
+    pub fn finish(self) -> Result<CopyLabel, StoreError> {
+        self.finish_with(|| {})
+    }
+
+    /// Like [`Receiver::finish`]. If the changes have a journal, calls `on_safe` before it applies
+    /// them. From then on no power cut loses them, and each reader of the copy applies them first.
+    pub fn finish_with(mut self, on_safe: impl FnOnce()) -> Result<CopyLabel, StoreError> {
         let end = self.end.as_ref().ok_or(StoreError::Incomplete)?;
         let label = label_after(&self.store, end, self.uid, self.began);
         let descent = Descent { line: end.line, continues: end.continues };
@@ -185,6 +191,7 @@ impl Receiver {
         match self.journal {
             Some(journal) => {
                 journal.complete(&work, self.began)?;
+                on_safe();
                 journal::apply(&mut work)?;
             }
             None => {

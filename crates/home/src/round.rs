@@ -70,6 +70,9 @@ pub(crate) struct Reading<'a> {
     pub(crate) unsynced: Unsynced,
     /// Directories in which something has changed.
     pub(crate) directories: BTreeSet<Vec<u8>>,
+    /// Directories whose own times or attributes have changed. All others have the same names as
+    /// before, and need no sync.
+    pub(crate) modified_directories: BTreeSet<Vec<u8>>,
     /// Further names of files, each with the name that has the content. They are sent last.
     pub(crate) hard_links: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Paths for the next pass, besides those that events will name.
@@ -112,6 +115,7 @@ impl<'a> Reading<'a> {
             reader: BlockReader::default(),
             unsynced: Unsynced::default(),
             directories: BTreeSet::new(),
+            modified_directories: BTreeSet::new(),
             hard_links: BTreeMap::new(),
             next,
             pass: Pass::default(),

@@ -74,7 +74,9 @@ impl Reading<'_> {
         for path in std::mem::take(&mut self.directories) {
             let entry = self.draft.files().get(&path);
             if let Some(about) = entry.and_then(|entry| entry.about(Kind::Directory)) {
-                self.unsynced.add_directory(&path);
+                if self.modified_directories.contains(&path) {
+                    self.unsynced.add_directory(&path);
+                }
                 self.outbox.put(header(&path, change::Kind::Directory, about))?;
             }
         }
@@ -87,6 +89,7 @@ impl Reading<'_> {
     }
 
     fn send_directory(&mut self, path: &[u8], about: Attributes) -> Result<(), SourceError> {
+        self.modified_directories.insert(path.to_vec());
         let found = match self.tree.directory(path) {
             // Another file system is mounted here, or the next pass finds what is there instead.
             Err(error) if is_gone(error) => Found::default(),

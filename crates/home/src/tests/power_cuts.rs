@@ -10,7 +10,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use super::fixture::{Fixture, assert_same, contents};
+use super::fixture::{Fixture, assert_same, contents, settle};
 use crate::Homes;
 
 /// A file system of its own, in an image.
@@ -50,10 +50,18 @@ impl Disk {
 
     /// Loses everything that is only in memory, and mounts the file system again.
     fn cut_power(&self) {
+        self.shut_down();
+        self.mount_again();
+    }
+
+    fn shut_down(&self) {
         let device = |path: &Path| rustix::fs::stat(path).unwrap().st_dev;
         assert_ne!(device(&self.root()), device(self.dir.path()), "the image is not mounted");
         // Without `-f`, the file system does not write its journal first. ext4 knows the call, too.
         run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(self.root()));
+    }
+
+    fn mount_again(&self) {
         run(Command::new("umount").arg("--lazy").arg(self.root()));
         // Namespaces of other tests may have the mount, and only its removed directory ends that.
         // Otherwise the next mount would get the file system that was shut down.
@@ -117,6 +125,39 @@ fn a_home_is_not_behind_its_copy() {
         let unsynced = fs::read(disk.root().join("unsynced")).unwrap_or_default();
         assert_ne!(unsynced, b"lost", "the cut loses nothing");
     });
+}
+
+/// Each change has its own cut, because a later sync would save the earlier changes, too.
+#[test]
+#[ignore = "needs root"]
+fn both_nodes_have_a_change_from_the_moment_at_which_it_is_safe() {
+    let changes: [fn(&Fixture); 3] = [
+        |fixture| fixture.write("dir/first/0", "in place"),
+        |fixture| fs::remove_file(fixture.home.join("dir/first/1")).unwrap(),
+        |fixture| write_files(fixture, 9, "second"),
+    ];
+    for kind in ["ext4", "xfs"] {
+        let source = Disk::new(kind);
+        let keeper = Disk::new(kind);
+        let mut fixture = keeping_on(&keeper);
+        fixture.home = source.root().join("home");
+        write_files(&fixture, 3, "first");
+        for change in changes {
+            settle();
+            fixture.sync();
+            change(&fixture);
+            let acknowledged = contents(&fixture.home);
+            let mut receiver = fixture.receive();
+            for message in fixture.read(None).unwrap().1 {
+                receiver.add(message).unwrap();
+            }
+            assert!(receiver.finish_with(|| keeper.shut_down()).is_err(), "nothing was left to do");
+            keeper.mount_again();
+            source.cut_power();
+            assert_same(&acknowledged, &contents(&fixture.home));
+            assert_same(&acknowledged, &contents(fixture.store.open("copy").unwrap().path()));
+        }
+    }
 }
 
 #[test]
