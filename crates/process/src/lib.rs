@@ -45,7 +45,7 @@ pub use freezes::{BREAK_MAX, FREEZE_MAX};
 pub use home_folder::{FileStamp, HomeFolder};
 pub use launch::{LaunchFile, LaunchSpec, LeaseCheck, serve};
 pub use limits::{Limiter, missing_controllers};
-pub use load::Load;
+pub use load::{Load, LoadMeter};
 pub use logs::{LogFile, READ_BYTES_MAX, read_from};
 pub use memory::{Charge, MemoryGroup};
 pub use memory_watch::MemoryWatch;
