@@ -33,8 +33,8 @@ macro_rules! tiny_runs {
 
 tiny_runs! {
     throughput failover elections starved
-    node_lost callers false_fences fence batch leases snapshot growth imbalance
-    restart reach homes starts moves density tasks nanobots
+    node_lost callers false_fences fence batch manifest leases snapshot growth imbalance
+    restart reach homes starts moves density tasks nanobots hosting chats
 }
 
 #[test]

@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, Stream
 use crate::{median, scale::Scale};
 
 const SESSIONS: u32 = 100;
-const AGENTS: u32 = 12;
+pub(crate) const AGENTS: u32 = 12;
 /// Pause of a session between an answer and the next message.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Time in which the sessions chat before the loss.
@@ -38,14 +38,20 @@ type Chat = (f64, Result<()>);
 
 /// A client of the HTTP listener of one node.
 #[derive(Clone)]
-struct App {
+pub(crate) struct App {
     node: Ipv4Addr,
     tls: Arc<ClientConfig>,
     token: String,
 }
 
 impl App {
-    fn chat(&self, session: u32) -> Result<()> {
+    pub(crate) fn new(cluster: &Cluster, tls: ClientConfig, node: u32) -> Result<Self> {
+        let token = cluster.ok(&["access", "grant", "app", "--role", "caller", "--token"]);
+        let node = Ipv4Addr::new(10, 87, 0, u8::try_from(node)?);
+        Ok(Self { node, tls: Arc::new(tls), token: token.trim().into() })
+    }
+
+    pub(crate) fn chat(&self, session: u32) -> Result<()> {
         let body: String = json!({
             "model": format!("f/a{}", session % AGENTS),
             "user": format!("customer-{session}"),
@@ -86,8 +92,7 @@ impl App {
 }
 
 /// Starts three nodes with HTTP listeners and the agents. Also returns the settings of a client.
-fn start() -> Result<(Cluster, ClientConfig)> {
-    let cluster: Cluster = Cluster::hosts(3);
+pub(crate) fn start(cluster: Cluster, command: &[&str]) -> Result<(Cluster, ClientConfig)> {
     let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed([HOST_NAME.into()])?;
     let certificate: PathBuf = cluster.shared().join("certificate.pem");
     let key: PathBuf = cluster.shared().join("key.pem");
@@ -102,7 +107,7 @@ fn start() -> Result<(Cluster, ClientConfig)> {
     cluster.ok(&["fleet", "create", "f"]);
     let names: Vec<String> = (0..AGENTS).map(|number| format!("f/a{number}")).collect();
     for name in &names {
-        cluster.ok(&["agent", "create", name, "--runtime", "command", "--", "/bin/cat"]);
+        cluster.ok(&[&["agent", "create", name, "--runtime", "command", "--"], command].concat());
     }
     for name in &names {
         until(60, "a copy", || cluster.agent(name).to_string().contains("ageMs").then_some(()));
@@ -114,15 +119,13 @@ fn start() -> Result<(Cluster, ClientConfig)> {
 
 /// Prints the row of one loss, and returns whether the goal was met.
 fn loss(is_of_leader: bool, scale: Scale) -> Result<bool> {
-    let (mut cluster, tls) = start()?;
+    let (mut cluster, tls) = start(Cluster::hosts(3), &["/bin/cat"])?;
     let leader: u32 = cluster.leader();
     let lost: u32 = if is_of_leader { leader } else { leader % 3 + 1 };
     let agents: Vec<Value> = cluster.agents().unwrap_or_default();
     let moving: usize = agents.iter().filter(|agent| host_of(agent) == lost).count();
     ensure!(moving > 0, "the node n{lost} has no agent");
-    let token: String = cluster.ok(&["access", "grant", "app", "--role", "caller", "--token"]);
-    let node: Ipv4Addr = Ipv4Addr::new(10, 87, 0, u8::try_from(lost % 3 + 1)?);
-    let app: App = App { node, tls: Arc::new(tls), token: token.trim().into() };
+    let app = App::new(&cluster, tls, lost % 3 + 1)?;
     let end: Instant = Instant::now() + BEFORE + AFTER;
     let begin = |session: u32| {
         let app: App = app.clone();

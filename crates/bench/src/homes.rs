@@ -96,7 +96,11 @@ pub(crate) fn run(binary: &Path, rows: &[Row], scale: Scale) -> Result<()> {
 
 /// Calls `look` again and again for some time. Returns the processor time that `daemons` have used
 /// meanwhile, in percent of a core.
-fn load(daemons: &[u32], time: Duration, mut look: impl FnMut() -> Result<()>) -> Result<f64> {
+pub(crate) fn load(
+    daemons: &[u32],
+    time: Duration,
+    mut look: impl FnMut() -> Result<()>,
+) -> Result<f64> {
     // The clock of a process also counts the threads that have ended.
     let used = || -> Result<Duration> {
         let of = |pid: &u32| -> Result<Duration> {

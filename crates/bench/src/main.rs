@@ -6,6 +6,7 @@
 
 mod batch;
 mod callers;
+mod chats;
 mod costs;
 mod density;
 mod elections;
@@ -17,6 +18,7 @@ mod fleet;
 mod gateways;
 mod growth;
 mod homes;
+mod hosting;
 mod imbalance;
 mod leases;
 mod load;
@@ -91,6 +93,10 @@ enum What {
     Tasks,
     /// Memory and answers of real nanobots with Telegram, also after the death of a node
     Nanobots,
+    /// Idle cost of three nodes, and running agents created until they are ready and copied
+    Hosting,
+    /// Chats a second whose answers wait for the copy of HOME
+    Chats,
 }
 
 /// Measures the release binary and its alternatives
@@ -102,7 +108,7 @@ struct Args {
     /// Folder with the programs to measure [default: the folder of this program]
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
-    /// Folder with the programs of an earlier release, with which manifest compares
+    /// Folder with the programs of an earlier release, for the benchmarks that compare with them
     #[arg(long, value_name = "FOLDER")]
     earlier: Option<PathBuf>,
     /// Use tiny sizes and check no goal for time or memory, to see that the benchmarks work
@@ -216,6 +222,8 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Callers => callers::run(binary, scale)?,
         What::Nanobots => nanobots::run(binary, args.nanobots, args.lost_nanobots, args.turns)?,
         What::Tasks => tasks::run(binary, &args.tasks)?,
+        What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,
+        What::Chats => chats::run(binary, args.earlier.as_deref(), args.seconds, scale)?,
         What::Reach => reach::run(binary, scale)?,
         What::Homes => homes::run(binary, &args.homes, scale)?,
         What::NodeLost => {

@@ -1,0 +1,65 @@
+//! Measures chats over HTTP that write to HOME, so that each answer waits for the keeper.
+
+use std::{
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use cluster_tests::Cluster;
+
+use crate::{
+    callers::{self, AGENTS, App},
+    hosting::{Row, compare},
+    median,
+    scale::Scale,
+};
+
+/// Time within which each node reports its answers without a copy.
+const REPORTING: Duration = Duration::from_secs(6);
+
+/// Lets each client chat with its own agent without a pause.
+fn load(cluster: &Cluster, app: &App, clients: u32, seconds: u64) -> Result<[Row; 2]> {
+    let began = Instant::now();
+    let begin = |client: u32| {
+        let app = app.clone();
+        thread::spawn(move || {
+            let mut waits_ms = Vec::new();
+            while began.elapsed().as_secs() < seconds {
+                let sent = Instant::now();
+                app.chat(client)?;
+                waits_ms.push(sent.elapsed().as_secs_f64() * 1_000.0);
+            }
+            anyhow::Ok(waits_ms)
+        })
+    };
+    // The threads inherit the network of the cluster.
+    let threads: Vec<_> = cluster.beside(async { (0..clients).map(begin).collect() });
+    let mut waits_ms = Vec::new();
+    for thread in threads {
+        waits_ms.extend(thread.join().expect("no client panics")?);
+    }
+    let rate = waits_ms.len() as f64 / began.elapsed().as_secs_f64();
+    Ok([
+        (format!("{clients} at once: chats a second"), rate),
+        (format!("{clients} at once: median wait, ms"), median(waits_ms)),
+    ])
+}
+
+pub(crate) fn run(binary: &Path, earlier: Option<&Path>, seconds: u64, scale: Scale) -> Result<()> {
+    println!("\nacknowledged chats that append to a file, each on a new TLS connection\n");
+    compare(binary, earlier, |hosts| {
+        let (cluster, tls) = callers::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
+        let app = App::new(&cluster, tls, 1)?;
+        // The first chat with an agent creates its file.
+        load(&cluster, &app, AGENTS, 1)?;
+        let alone = load(&cluster, &app, 1, seconds)?;
+        let together = load(&cluster, &app, AGENTS, seconds)?;
+        thread::sleep(scale.pick(REPORTING, Duration::ZERO));
+        for agent in cluster.agents().context("the leader lists no agents")? {
+            ensure!(agent["uncopiedAnswers"].is_null(), "answers left without a copy: {agent}");
+        }
+        Ok([alone, together].concat())
+    })
+}
