@@ -28,6 +28,7 @@ mod operator;
 pub mod oracle;
 mod programs;
 mod shell;
+pub mod trace;
 pub mod transcript;
 
 use std::{

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cluster_tests::{CALM, Cluster, until};
+use cluster_tests::{CALM, Cluster, trace::Trace, until};
 
 /// Agent that writes the last part of each request's path into the file `memory`.
 const AGENT: &str = r"
@@ -18,7 +18,11 @@ const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEE
 
 /// Returns a cluster whose agents run on node 1, and whose node 2 makes regular rounds rarely.
 fn with_keeper(profile: &str, role: &str) -> Cluster {
-    let cluster = Cluster::hosts(2).timers("home_copy_pause_ms = 10000");
+    with_keeper_on(Cluster::hosts(2), profile, role)
+}
+
+fn with_keeper_on(hosts: Cluster, profile: &str, role: &str) -> Cluster {
+    let cluster = hosts.timers("home_copy_pause_ms = 10000");
     let made = rcgen::generate_simple_self_signed(["example.com".to_owned()]).unwrap();
     let pem = cluster.shared().join("both.pem");
     fs::write(&pem, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
@@ -36,9 +40,11 @@ fn with_keeper(profile: &str, role: &str) -> Cluster {
     cluster
 }
 
+/// Returns the file `memory` in a copy, once the keeper has applied its complete journal.
 fn copy_of(cluster: &Cluster, agent: &str) -> String {
-    let path = cluster.folder(2, "fleets").join(format!(".homes/{agent}/copy/memory"));
-    fs::read_to_string(path).unwrap_or_default()
+    let store = cluster.folder(2, "fleets").join(".homes").join(agent);
+    until(30, "an applied journal", || (!store.join("incoming").exists()).then_some(()));
+    fs::read_to_string(store.join("copy/memory")).unwrap_or_default()
 }
 
 fn is_accepted(cluster: &Cluster, host: u32, header: &str, word: &str) -> bool {
@@ -77,11 +83,52 @@ fn webhooks_chats_and_polls_wait_for_the_keeper() {
     });
 }
 
+/// Returns the largest number of syncs that one thread has made for HOMEs and copies.
+fn syncs_in_a_row(trace: &Trace) -> usize {
+    let calls = trace.calls_with("/f/hook");
+    let mut threads: Vec<_> = calls.iter().map(|call| call.split(' ').next()).collect();
+    threads.sort_unstable();
+    threads.chunk_by(|one, other| one == other).map(<[_]>::len).max().unwrap_or(0)
+}
+
+#[test]
+fn an_acknowledgement_waits_for_four_syncs_in_a_row_and_survives_a_power_cut() {
+    let mut cluster = with_keeper_on(Cluster::hosts(2).on_disks(), CALM, "worker");
+    cluster.point_at(&[1]);
+    assert!(is_accepted(&cluster, 1, "Accept: */*", "first"));
+    let syncs = "--trace=fsync,fdatasync,syncfs";
+    let mut word = String::new();
+    // On a busy machine, the count may include another round or later syncs.
+    let slow_keeper = until(60, "an acknowledgement after four syncs", || {
+        word.push('x');
+        copy_of(&cluster, "f/hook");
+        let source = Trace::start(cluster.daemon_pid(1), &[syncs]);
+        let keeper =
+            Trace::start(cluster.daemon_pid(2), &[syncs, "--inject=fsync:delay_enter=400ms"]);
+        // A new folder is no write, so it starts no round of its own.
+        fs::create_dir_all(cluster.folder(1, "fleets").join(format!("f/hook/{word}/a/b"))).unwrap();
+        assert!(is_accepted(&cluster, 1, "Accept: */*", &word));
+        let counts = [&source, &keeper].map(syncs_in_a_row);
+        println!("syncs in a row at the source and at the keeper: {counts:?}");
+        (counts == [2, 2]).then_some(keeper)
+    });
+    cluster.cut_power(&[2, 1]);
+    drop(slow_keeper);
+    assert_eq!(
+        fs::read_to_string(cluster.folder(1, "fleets").join("f/hook/memory")).unwrap(),
+        word
+    );
+    // Only the keeper returns, so that no new round can bring the word.
+    cluster.start(2);
+    assert_eq!(copy_of(&cluster, "f/hook"), word);
+}
+
 #[test]
 fn a_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
     let mut cluster = with_keeper(CALM, "worker");
     cluster.point_at(&[1]);
     assert!(is_accepted(&cluster, 1, "Accept: */*", "copied"));
+    assert_eq!(copy_of(&cluster, "f/hook"), "copied");
     cluster.signal(2, "STOP");
     for word in ["first", "second"] {
         assert!(is_accepted(&cluster, 1, "X-Slack-Signature: v0=0", word));

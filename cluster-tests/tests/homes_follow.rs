@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::{CALM, Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, host_of, trace::Trace, until};
 
 /// Agent that counts up, in two databases and a file of its HOME in turn. At every instant
 /// `a >= s >= b >= a - 1` holds, so a copy that mixes two instants shows.
@@ -240,6 +240,71 @@ fn everything_in_a_home_is_copied_or_named() {
     assert_eq!(diary(&cluster, "f/a", 2), made);
 }
 
+/// Agent that keeps a file open, and counts each signal in a mapping of the file. The first mapping
+/// lasts only for its write.
+const SIGNALLED: &str = r"
+import mmap, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+file = open('mapped', 'w+b', buffering=0)
+file.write(b'0')
+for count in 1, 2, 3, 4:
+    signal.sigwait([signal.SIGUSR1])
+    if count < 3:
+        page = mmap.mmap(file.fileno(), 1)
+    page[:] = b'%d' % count
+    if count == 1:
+        page.close()
+";
+
+/// The count leaves no room for a round, or for a timer that opens a file of each agent.
+#[test]
+fn an_idle_agent_is_hardly_visited_and_its_mapped_writes_reach_the_copy() {
+    let hosts = Cluster::hosts(2).on_disks().timers("home_copy_pause_ms = 750");
+    let mut cluster = hosts.form(2, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "python3", "-c", SIGNALLED]);
+    let node = cluster.wait_ready("f/a", 1, 60);
+    let keeper = 3 - node;
+    let pid = cluster.agent("f/a")["pid"].to_string();
+    let traces =
+        [node, keeper].map(|host| Trace::start(cluster.daemon_pid(host), &["--trace=%file"]));
+    let visits = || -> usize {
+        traces.iter().flat_map(|trace| ["/f/a", "/f.a"].map(|it| trace.calls_with(it).len())).sum()
+    };
+    // For each confirmation, the keeper checks that its copy exists.
+    let confirmations = || traces[1].calls_with("/f/a/copy\"").len();
+    let await_quiet = |wanted: usize| {
+        let mut others = 0;
+        let mut first = 0;
+        until(60, "confirmations without any other visit", || {
+            let confirmed = confirmations();
+            let now = visits() - confirmed;
+            if now != others {
+                others = now;
+                first = confirmed;
+            }
+            (confirmed >= first + wanted).then_some(())
+        });
+    };
+    let await_copy = |count: &str| {
+        until(30, "the count", || in_copy(&cluster, keeper, "mapped").filter(|it| it == count));
+    };
+    await_copy("0");
+    await_quiet(8);
+    for count in ["1", "2", "3"] {
+        await_quiet(2);
+        assert!(
+            std::process::Command::new("kill").args(["-USR1", &pid]).status().unwrap().success()
+        );
+        let signalled = traces[1].calls_with("").len();
+        await_copy(count);
+        let later_calls = traces[1].calls_with("").split_off(signalled);
+        let before_round = later_calls.iter().take_while(|call| !call.contains("/f/a/incoming"));
+        let confirmed = before_round.filter(|call| call.contains("/f/a/copy\"")).count();
+        assert!(confirmed <= 4, "{confirmed} confirmations of a copy that lacks write {count}");
+    }
+}
+
 #[test]
 fn the_copy_of_a_stopped_agent_stays_current_and_follows_a_start() {
     let (cluster, node, keeper) =
@@ -275,4 +340,22 @@ fn an_imported_home_survives_the_loss_of_its_node_at_once() {
     cluster.point_at(&(1..=3).filter(|other| *other != host).collect::<Vec<_>>());
     cluster.ok(&["agent", "start", "f/a"]);
     assert_eq!(cluster.ok(&["agent", "exec", "f/a", "--", "cat", "note"]).trim(), "imported");
+}
+
+#[test]
+fn a_single_node_keeps_earlier_states() {
+    let cluster = Cluster::hosts(1).timers("home_copy_pause_ms = 100").form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    let script = "[ -e note ] || echo earlier >note; exec sleep infinity";
+    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "sh", "-c", script]);
+    let points = cluster.folder(1, "fleets/.homes/f/a/points");
+    until(60, "a state on the disk", || points.exists().then_some(()));
+    let state = until(30, "an hourly state", || {
+        let list = cluster.ok(&["agent", "home", "list", "f/a"]);
+        list.split_whitespace().find(|word| word.starts_with("hourly-")).map(str::to_owned)
+    });
+    let note = cluster.folder(1, "fleets/f/a/note");
+    fs::write(&note, "spoilt").unwrap();
+    cluster.ok(&["agent", "home", "restore", "f/a", &state]);
+    assert_eq!(fs::read_to_string(note).unwrap(), "earlier\n");
 }

@@ -20,7 +20,16 @@ fn on_small_disks(count: u32) -> Cluster {
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
+    if count > 1 {
+        // The first file brings the first earlier states, which must share no large file.
+        fs::write(cluster.folder(host_of(&cluster.agent("f/a")), "fleets/f/a/first"), "1").unwrap();
+        hourly_state(&cluster);
+    }
     cluster
+}
+
+fn hourly_state(cluster: &Cluster) -> String {
+    until(30, "an earlier state", || states(cluster, "hourly-").pop()).1
 }
 
 /// Lets the agent write a file, which appears in its HOME at one moment.
@@ -84,7 +93,7 @@ fn a_copy_goes_only_where_the_home_fits() {
 fn a_short_node_hands_over_its_states_and_heals() {
     let cluster = on_small_disks(3);
     let own = host_of(&cluster.agent("f/a"));
-    let first = until(30, "an earlier state", || states(&cluster, "hourly-").pop()).1;
+    let first = hourly_state(&cluster);
     write(&cluster, "large", 30);
     write(&cluster, "tmp/cache", 1);
     let keeper = keeper_of(&cluster, "large");
@@ -117,7 +126,6 @@ fn a_short_node_hands_over_its_states_and_heals() {
 #[test]
 fn slow_a_short_keeper_gives_its_copies_away() {
     let cluster = on_small_disks(3);
-    until(30, "an earlier state", || states(&cluster, "hourly-").pop());
     write(&cluster, "small", 2);
     let keeper = keeper_of(&cluster, "small");
     cluster.leave_free(keeper, "fleets", 1);
@@ -186,7 +194,7 @@ fn a_log_keeps_only_its_last_lines_while_the_reserve_is_in_use() {
 fn slow_an_agent_continues_on_a_nearly_full_keeper() {
     let mut cluster = on_small_disks(3);
     let own = host_of(&cluster.agent("f/a"));
-    let hourly = until(30, "an earlier state", || states(&cluster, "hourly-").pop()).1;
+    let hourly = hourly_state(&cluster);
     write(&cluster, "large", 30);
     let keeper = keeper_of(&cluster, "large");
     // The state of the next hour would share the file in this way.

@@ -189,7 +189,11 @@ impl SharedFile {
         format!("{}{REPLACED}", self.path.display())
     }
 
-    fn folder(&self) -> io::Result<HomeFolder> {
+    /// Opens the folder with the file.
+    ///
+    /// # Errors
+    /// If the folder is missing, or lies outside HOME.
+    pub fn folder(&self) -> io::Result<HomeFolder> {
         HomeFolder::open(&self.home, self.path.parent().unwrap_or(Path::new("")), self.uid)
     }
 

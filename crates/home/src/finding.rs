@@ -30,13 +30,13 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
     /// The directory and the patterns for which the other fields hold.
-    subject: Option<Subject>,
+    pub(crate) subject: Option<Subject>,
     /// None while every pass has to walk through HOME.
-    watch: Option<Watch>,
+    pub(crate) watch: Option<Watch>,
     /// Time at which the kernel last refused to watch a directory.
     refused: Option<Instant>,
     /// Paths that may have changed since the last complete round. A failed round leaves them here.
-    unsent: Marks,
+    pub(crate) unsent: Marks,
     /// The events that the last pass has taken.
     pub(crate) recent: Marks,
     /// True if the agent could change files during the last complete round.
@@ -48,13 +48,13 @@ pub(crate) struct Tracking {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Subject {
+pub(crate) struct Subject {
     /// Path without symbolic links.
-    home: PathBuf,
-    device: u64,
-    inode: u64,
+    pub(crate) home: PathBuf,
+    pub(crate) device: u64,
+    pub(crate) inode: u64,
     uid: u32,
-    skip: Skip,
+    pub(crate) skip: Skip,
 }
 
 /// A path that a pass has to read.
@@ -95,7 +95,7 @@ impl Tracking {
     }
 
     /// Marks the next `count` paths, so that a change without an event is found in the end.
-    fn sweep(&mut self, files: &Files, count: usize, marks: &mut Marks) {
+    pub(crate) fn sweep(&mut self, files: &Files, count: usize, marks: &mut Marks) {
         let mut last = Name::default();
         for path in files.after(&self.swept).chain(files.after(b"")).take(count) {
             marks.add(path, Mark::default());
@@ -115,7 +115,11 @@ impl Tracking {
 
     pub(crate) fn is_quiet(&self) -> bool {
         let is_sent = !self.was_running && self.unsent.is_empty();
-        is_sent && self.watch.as_ref().is_some_and(Watch::is_quiet)
+        is_sent && self.has_no_events()
+    }
+
+    pub(crate) fn has_no_events(&self) -> bool {
+        self.watch.as_ref().is_some_and(Watch::is_quiet)
     }
 
     pub(crate) fn has_writes(&self) -> bool {

@@ -10,6 +10,7 @@
 //! keeps the index together with the `base` that it sent in `SyncEnd`, and discards both if the
 //! other node names another `base`. It then fills a new index with [`Index::add_known`].
 //! With a [`Watcher`], a round reads only the paths that have changed. Read `round.rs` first.
+//! [`Index::verify`] spares the rounds of an agent that writes nothing.
 //!
 //! # The node that has the copy
 //!
@@ -84,6 +85,7 @@ mod marks;
 mod open_files;
 mod outbox;
 pub mod permission;
+mod quiet;
 mod receiver;
 pub mod room;
 mod round;
@@ -111,7 +113,7 @@ pub use receiver::Receiver;
 pub use skip::Skip;
 pub use source::{Abilities, Freezer, Limits, Round, Source, SourceError};
 pub use store::{
-    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, PointReceiver, StoreError,
-    VERSION_FILE, is_same_state, retained,
+    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, OwnPointError,
+    PointReceiver, StoreError, VERSION_FILE, is_same_state, retained,
 };
 pub use watch::Watcher;

@@ -17,6 +17,8 @@ use crate::{
 
 /// Maximum size of a file, in bytes. Larger files would need blocks that do not fit into memory.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 40;
+/// Default of [`Limits::sweep_rounds`].
+pub(crate) const SWEEP_ROUNDS: usize = 120;
 
 /// Stops an agent's processes for a moment, so that its files do not change while they are read.
 pub trait Freezer {
@@ -87,7 +89,7 @@ impl Default for Limits {
             entries: HOME_ENTRIES_MAX,
             frozen: Duration::from_millis(250),
             frozen_long: Duration::from_secs(FREEZE_SECONDS_MAX),
-            sweep_rounds: NonZeroUsize::new(120),
+            sweep_rounds: NonZeroUsize::new(SWEEP_ROUNDS),
         }
     }
 }

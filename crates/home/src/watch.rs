@@ -17,7 +17,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    fs, io,
+    fmt, fs, io,
     mem::MaybeUninit,
     os::fd::{AsRawFd, OwnedFd},
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -86,6 +86,29 @@ struct State {
 struct Watched {
     marks: Marks,
     directories: HashSet<i32>,
+    listener: Option<WriteListener>,
+}
+
+/// Waits for the next write to a file outside `skip`.
+struct WriteListener {
+    skip: Skip,
+    tell: Box<dyn FnOnce() + Send>,
+}
+
+impl fmt::Debug for WriteListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WriteListener").finish_non_exhaustive()
+    }
+}
+
+fn is_write(path: &[u8], mark: Mark, skip: &Skip) -> bool {
+    mark.is_written && !skip.contains(path, |_| true)
+}
+
+impl Watched {
+    fn has_writes(&self, skip: &Skip) -> bool {
+        self.marks.iter().any(|(path, mark)| is_write(path, mark, skip))
+    }
 }
 
 impl Watcher {
@@ -187,7 +210,12 @@ impl State {
             }
             if !name.is_empty() {
                 let slash: &[u8] = if parent.is_empty() { b"" } else { b"/" };
-                home.marks.add_limited(&[parent, slash, name].concat(), mark);
+                let path = [parent, slash, name].concat();
+                home.marks.add_limited(&path, mark);
+                if let Some(listener) = home.listener.take_if(|it| is_write(&path, mark, &it.skip))
+                {
+                    (listener.tell)();
+                }
             }
         }
         if is_ended {
@@ -229,9 +257,19 @@ impl Watch {
     /// Returns whether a file outside `skip` was written since the last [`Watch::take`]. The answer
     /// may lack the events of the last 50 ms, so that the question needs no system call.
     pub(crate) fn has_writes(&self, skip: &Skip) -> bool {
-        let is_write =
-            |(path, mark): (&[u8], Mark)| mark.is_written && !skip.contains(path, |_| true);
-        self.shared.state().homes.get(&self.id).is_some_and(|home| home.marks.iter().any(is_write))
+        self.shared.state().homes.get(&self.id).is_some_and(|home| home.has_writes(skip))
+    }
+
+    /// Calls `tell` as soon as [`Watch::has_writes`] holds.
+    pub(crate) fn on_write(&self, skip: &Skip, tell: Box<dyn FnOnce() + Send>) {
+        let mut state = self.shared.state();
+        let home = state.homes.entry(self.id).or_default();
+        home.listener = None;
+        if home.has_writes(skip) {
+            tell();
+        } else {
+            home.listener = Some(WriteListener { skip: skip.clone(), tell });
+        }
     }
 
     /// Returns whether nothing has changed since the last [`Watch::take`].

@@ -26,7 +26,7 @@ use fleet_proto::{
         home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
-use fleet_types::{AgentId, NodeId, Principal};
+use fleet_types::{AgentId, NodeId, Principal, limits::HOME_AGE_MAX_S};
 use prost::Message;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,10 +34,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
     homes::{
+        arrival::age_max,
         copying::{BASE_UNKNOWN, HOME_NOT_READ},
         pacing::{FROZEN_AGEING, Pacing},
+        quiet::{Circumstances, Question, Quiet},
         served::Served,
-        serving::{DOWNLOADED, Remembered, Rest, Serving},
+        serving::{DOWNLOADED, Remembered, Serving},
         writes::EarlyRound,
     },
     host::Host,
@@ -50,6 +52,8 @@ const WORK_PER_FREEZE: u32 = 3;
 
 /// Pause between two checks whether an acknowledgement waits for a queued round.
 const AWAITED_POLL: Duration = Duration::from_millis(100);
+/// Time after which a batch of confirmations looks at no more files, so that no copy grows old.
+const LOOKING_MAX: Duration = Duration::from_secs(2);
 
 /// Implementation of the service for one host.
 pub struct HomeService {
@@ -132,10 +136,51 @@ fn reader_of<T>(request: &Request<T>) -> Result<NodeId, Status> {
     }
 }
 
-/// Returns the circumstances of an agent if it rests.
-fn rest_of(host: &Host, agent: &AgentId) -> Option<Rest> {
-    let (homes, order) = (host.homes(), host.resting(agent)?);
-    Some(Rest { order, home: homes.home_label(agent), copy: homes.copy(agent).map(|it| it.label) })
+fn circumstances_of(host: &Host, agent: &AgentId) -> Circumstances {
+    let homes = host.homes();
+    let rest = host.resting(agent);
+    let home = homes.home_label(agent);
+    let used_at_ms = home.and_then(|home| homes.last_uses.of(home.uid));
+    Circumstances { rest, home, copy: homes.copy(agent).map(|it| it.label), used_at_ms }
+}
+
+/// Returns whether the first copy of an agent should wait for the agent's first start.
+///
+/// An agent without a copy survives a loss only while it is younger than the allowed age of a copy.
+fn awaits_first_start(host: &Host, agent: &AgentId) -> bool {
+    host.assigned(agent).is_some_and(|it| {
+        let is_new = it.home_source.is_none()
+            && !it.expects_home
+            && host.homes().standings(agent, it.uid).iter().all(Option::is_none);
+        it.run && is_new && age_max(&it).is_some_and(|age| age.as_secs() >= HOME_AGE_MAX_S.into())
+    })
+}
+
+/// Returns whether a copy in the batch that `began` at this time needs no round. This blocks.
+fn is_current(host: &Host, reader: NodeId, copy: &RestingCopy, began: Instant) -> bool {
+    let homes = host.homes();
+    let Ok(agent) = parse_agent(&copy.fleet, &copy.agent) else { return false };
+    if copy.base == 0 {
+        return awaits_first_start(host, &agent);
+    }
+    if !homes.serving.readers.includes(&agent, reader) {
+        return false;
+    }
+    let circumstances = circumstances_of(host, &agent);
+    let cpu_time_us = if circumstances.rest.is_none() { host.cpu_time_us(&agent) } else { None };
+    let question =
+        Question { copy: (agent.clone(), reader), base: copy.base, circumstances, cpu_time_us };
+    let processes = || {
+        if began.elapsed() >= LOOKING_MAX {
+            return None;
+        }
+        host.freezer(&agent).map_or(Some(Vec::new()), |group| group.processes().ok())
+    };
+    let is_current = homes.serving.confirm(&question, processes);
+    if is_current {
+        homes.demands.note_applied_round(&agent, reader);
+    }
+    is_current
 }
 
 fn refused(code: Code, reason: &str, message: String) -> Status {
@@ -152,6 +197,7 @@ impl Call {
     /// Sends the difference, and remembers what the copy has then. This blocks.
     fn answer(mut self) {
         self.copy.early_round = None;
+        self.copy.quiet = None;
         let sent: Result<SyncResponse, Status> =
             if self.start.point == DOWNLOADED { self.send_download() } else { self.send() };
         let last = sent.inspect_err(|status| {
@@ -189,7 +235,10 @@ impl Call {
 
     /// Sends the changes, and returns the last message.
     fn send(&mut self) -> Result<SyncResponse, Status> {
-        let (began, rest) = (Instant::now(), rest_of(&self.host, &self.agent));
+        let began = Instant::now();
+        let before = circumstances_of(&self.host, &self.agent);
+        let rest = before.rest;
+        let cpu_time_us = self.host.cpu_time_us(&self.agent);
         let homes = self.host.homes().clone();
         let start = self.start.clone();
         let Served { state, generation, descent, is_new } = homes.served(&self.agent, &start)?;
@@ -209,7 +258,7 @@ impl Call {
             }
         };
         let order = self.host.resting(&self.agent);
-        let has_rested = rest.as_ref().is_some_and(|rest| Some(rest.order) == order);
+        let has_rested = rest.is_some() && rest == order;
         if state == "home" && rest.is_some() && order.is_none() && round.changed {
             // The agent was not frozen, so the changes may be from different moments.
             self.copy.base = 0;
@@ -224,8 +273,11 @@ impl Call {
         homes.demands.pause((self.agent.clone(), generation), round.frozen * WORK_PER_FREEZE);
         // Only the kernel or a label can tell of a change without a round.
         let can_confirm = round.is_watched && !is_new && generation > 0 || open.is_none();
-        self.copy.rest = rest.filter(|_| has_rested && can_confirm);
         let pause = self.host.pacing(&self.agent).pause(&round);
+        // A batch knows no pauses, and would start the rounds of all busy agents at one moment.
+        let is_calm = pause <= homes.pause && (!round.changed || start.base == 0);
+        let is_quiet = can_confirm && rest == order && (has_rested || is_calm);
+        self.copy.quiet = is_quiet.then(|| Quiet::new(before, cpu_time_us));
         let end = SyncEnd {
             base: self.copy.base,
             generation,
@@ -236,7 +288,7 @@ impl Call {
             entries: round.entries,
             bytes: round.bytes,
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
-            is_resting: self.copy.rest.is_some(),
+            is_resting: is_quiet,
             used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
         };
         let left_out = self.copy.index.left_out();
@@ -328,14 +380,17 @@ impl HomeCopyService for HomeService {
         }
         let SyncStart { takes_hard_links, takes_extended_attributes, .. } = start;
         let abilities = Abilities { takes_hard_links, takes_extended_attributes };
-        let copy = if start.base == 0 {
-            let mut index = Index::default();
-            while let Some(request) = requests.message().await? {
-                if let Some(Part::Known(known)) = request.part {
-                    index.add_known(known);
-                }
+        let mut index = Index::default();
+        while start.base == 0
+            && let Some(request) = requests.message().await?
+        {
+            if let Some(Part::Known(known)) = request.part {
+                index.add_known(known);
             }
-            Remembered { base: 0, index, abilities, synced: None, rest: None, early_round: None }
+        }
+        let alone = homes.serving.alone(&agent, reader).await;
+        let copy = if start.base == 0 {
+            Remembered { base: 0, index, abilities, synced: None, quiet: None, early_round: None }
         } else {
             // After an upgrade, the caller takes parts of files that it has not got so far.
             let fits = |copy: &Remembered| (copy.base, copy.abilities) == (start.base, abilities);
@@ -358,7 +413,7 @@ impl HomeCopyService for HomeService {
             runtime: Handle::current(),
         };
         tokio::spawn(async move {
-            let _alone = homes.serving.alone(&call.agent, reader).await;
+            let _alone = alone;
             if !call.answers.is_closed() {
                 let run = (call.agent.clone(), generation);
                 let is_arrival = call.start.inherits;
@@ -395,15 +450,9 @@ impl HomeCopyService for HomeService {
         request: Request<ConfirmCopiesRequest>,
     ) -> Result<Response<ConfirmCopiesResponse>, Status> {
         let (reader, host) = (reader_of(&request)?, self.host.clone());
-        let is_current = move |copy: &RestingCopy| {
-            let Ok(agent) = parse_agent(&copy.fleet, &copy.agent) else { return false };
-            let is_named: bool = host.homes().serving.readers.includes(&agent, reader);
-            let rest = rest_of(&host, &agent).filter(|_| is_named);
-            rest.filter(|rest| host.homes().serving.confirm(&agent, reader, copy.base, rest))
-                .inspect(|_| host.homes().demands.note_applied_round(&agent, reader))
-                .is_some()
-        };
-        let confirm = move || request.get_ref().copies.iter().map(is_current).collect();
+        let began = Instant::now();
+        let answer = move |copy: &RestingCopy| is_current(&host, reader, copy, began);
+        let confirm = move || request.get_ref().copies.iter().map(answer).collect();
         let is_current = tokio::task::spawn_blocking(confirm).await;
         let is_current = is_current.map_err(|_| Status::unavailable("the node is stopping"))?;
         Ok(Response::new(ConfirmCopiesResponse { is_current }))

@@ -39,6 +39,7 @@
 //! - [`renewal`]: one thread for each class renews the lease.
 //! - [`guard`]: one thread for each class waits for the end of the lease.
 //! - [`disk`]: one thread for each disk writes test data.
+//! - `file_events`: one thread reports changes of quiet logs and configurations.
 //! - `foreign_files`: one thread for each disk finds out who has filled the disk.
 //!
 //! The daemon itself runs [`egress::keep_refusing`], which restores deleted routing rules.

@@ -6,7 +6,10 @@
 use std::{
     fs::File,
     io::{self, Read},
-    os::{fd::OwnedFd, unix::fs::MetadataExt},
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::fs::MetadataExt,
+    },
     path::Path,
 };
 
@@ -27,6 +30,12 @@ pub struct FileStamp {
     inode: u64,
     bytes: u64,
     changed: (i64, i64),
+}
+
+impl AsFd for HomeFolder {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.folder.as_fd()
+    }
 }
 
 impl HomeFolder {

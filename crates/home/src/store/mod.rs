@@ -6,6 +6,7 @@
 //! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
 //! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
 //! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
+//! `own_points.rs` makes points without a copy.
 
 mod backup;
 mod erase;
@@ -15,6 +16,7 @@ mod growth;
 mod install;
 mod labels;
 mod moving;
+mod own_points;
 mod points;
 mod retention;
 mod share;
@@ -37,6 +39,7 @@ pub(crate) use self::{growth::Growth, install::Basis, work::Work};
 pub use self::{
     labels::{CopyLabel, HomeLabel, Origin},
     moving::PointReceiver,
+    own_points::OwnPointError,
     retention::{is_same_state, retained},
     versions::VERSION_FILE,
 };
@@ -287,6 +290,11 @@ impl HomeStore {
         let mut label = labels::read_copy(&self.path("copy.json"))?;
         label.origin.disown(&mut label.uid, self.cluster);
         self.path("copy").exists().then_some(label)
+    }
+
+    /// Returns whether the directory of a copy exists. This reads no label.
+    pub fn has_copy(&self) -> bool {
+        self.path("copy").exists()
     }
 
     /// Records that the HOME had not changed at the time `synced`, so that the copy was equal to

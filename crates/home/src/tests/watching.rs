@@ -210,3 +210,25 @@ fn two_copies_of_a_home_get_all_events() {
     fixture.sync_with(Some(&Running));
     fixture.assert_equal();
 }
+
+#[test]
+fn a_running_agent_needs_a_round_only_after_a_change() {
+    let mut fixture = Fixture::watched();
+    (0..30).for_each(|number| fixture.write(&number.to_string(), "1"));
+    let outside = fixture.home.with_file_name("outside");
+    fs::hard_link(fixture.home.join("7"), &outside).unwrap();
+    settle();
+    fixture.sync_with(Some(&Running));
+    let passes_120_rounds = |fixture: &mut Fixture| (0..10).all(|_| fixture.index.verify(&[], 12));
+    assert!(passes_120_rounds(&mut fixture));
+
+    fs::write(outside, "without an event").unwrap();
+    assert!(fixture.index.has_no_events() && !passes_120_rounds(&mut fixture));
+    settle();
+    fixture.sync_with(Some(&Running));
+    fixture.assert_equal();
+
+    assert!(fixture.index.verify(&[], 0));
+    fixture.write("8", "with an event");
+    assert!(!fixture.index.verify(&[], 0));
+}

@@ -34,9 +34,9 @@ use crate::{
     homes::table::NodeHomes,
     lease::guard::Guard,
     node::{
-        crash_history::CrashHistories, file_sets::FileSets, home_usage::DiskGrowth,
-        log_watch::PollSchedule, memory::Memory, rest::Rests, secret_files::SecretFiles,
-        separation::Separation, start_queue::StartQueue,
+        crash_history::CrashHistories, file_events::FileEvents, file_sets::FileSets,
+        home_usage::DiskGrowth, log_watch::PollSchedule, memory::Memory, rest::Rests,
+        secret_files::SecretFiles, separation::Separation, start_queue::StartQueue,
     },
 };
 
@@ -89,6 +89,8 @@ pub(crate) struct NodeState {
     pub(crate) observed: Observed,
     /// Common schedule for polling logs.
     pub(crate) log_schedule: PollSchedule,
+    /// Reports changes of quiet logs and configurations.
+    pub(crate) file_events: FileEvents,
     /// Crash histories on disk.
     pub(crate) crash_histories: CrashHistories,
     /// Growth of the disk that holds the HOMEs.

@@ -9,9 +9,12 @@ use std::time::Duration;
 use fleet_definition::own_settings::{Fault, Seen, Stamps};
 use fleet_supervision::State;
 
-use crate::agent::{Pending, Task};
+use crate::{
+    agent::{Pending, Task},
+    node::FULL_PASS_PAUSE,
+};
 
-/// Pause between two looks at the file.
+/// Shortest pause between two looks at the file.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Findings about an agent's configuration file.
@@ -61,12 +64,22 @@ impl Task {
         }
         let (file, last) = (std::sync::Arc::new(file.clone()), self.edits.stamps);
         let mut pause = if self.edits.has_open_refusal() { Duration::ZERO } else { LOOK_PAUSE };
+        let events = self.node.file_events.clone();
         self.edits.watch = Some(Box::pin(async move {
             loop {
                 tokio::time::sleep(std::mem::replace(&mut pause, LOOK_PAUSE)).await;
                 let file = file.clone();
-                if let Ok(Some(seen)) = tokio::task::spawn_blocking(move || file.look(last)).await {
-                    return seen;
+                let events = events.clone();
+                let look = move || {
+                    let change = file.folder().ok().and_then(|folder| events.next_change(&folder));
+                    file.look(last).ok_or(change)
+                };
+                match tokio::task::spawn_blocking(look).await {
+                    Ok(Ok(seen)) => return seen,
+                    Ok(Err(Some(change))) => {
+                        tokio::time::timeout(FULL_PASS_PAUSE, change).await.unwrap_or(())
+                    }
+                    Ok(Err(None)) | Err(_) => {}
                 }
             }
         }));

@@ -99,6 +99,7 @@ impl Task {
         let Some(profile) = self.profile() else { return self.end_rest() };
         let rest: Arc<Rest> = self.idling.rest.clone();
         rest.on(&[Event::Up(profile)]);
+        rest.join_ticks();
         let state: RestState = rest.state();
         if !state.takes_calls() && self.is_changing() {
             drop(rest.visit());

@@ -1,6 +1,8 @@
 //! Polls the log of an agent: finds telling lines and keeps the log below its limit.
+//!
+//! The polls of a quiet agent pause until the kernel reports a write, or for a minute.
 
-use std::time::Duration;
+use std::{fs::File, time::Duration};
 
 use fleet_home::room::available;
 use fleet_process::LogFile;
@@ -9,7 +11,10 @@ use tokio::time::Instant;
 
 use crate::{
     agent::{Task, YOUNG_MAX, update::ANSWER_POLL},
-    node::log_watch::{line_with, line_with_all, quote, words_in},
+    node::{
+        FULL_PASS_PAUSE,
+        log_watch::{line_with, line_with_all, quote, words_in},
+    },
 };
 
 /// After a rotation, discard further overflow for this long instead of keeping it.
@@ -30,8 +35,32 @@ impl Task {
         let (next, grown) = self.poll_log();
         let has_news = grown | self.end_silence();
         let still = matches!(self.life.state(), State::Ready | State::BackingOff);
-        let next = if self.is_answer_due() { Instant::now() + ANSWER_POLL } else { next };
-        (next, has_news || !(still || self.life.at_rest()))
+        let has_news = has_news || !(still || self.life.at_rest());
+        if self.is_answer_due() {
+            return (Instant::now() + ANSWER_POLL, has_news);
+        }
+        let may_pause = !has_news && lives && self.watch_log();
+        (if may_pause { Instant::now() + FULL_PASS_PAUSE } else { next }, has_news)
+    }
+
+    /// Has the kernel report the next write. Returns whether no write since the last poll can go
+    /// unnoticed, which holds only from the next poll on.
+    fn watch_log(&mut self) -> bool {
+        if self.log_change.is_some() {
+            return true;
+        }
+        let Ok(log) = File::open(self.log.path()) else { return self.child.is_none() };
+        if let Some(change) = self.node.file_events.next_change(&log) {
+            self.log_change = Some(Box::pin(change));
+        }
+        false
+    }
+
+    /// Returns when to poll an agent for which something has happened.
+    pub(super) fn regular_poll(&self) -> Instant {
+        let ticket = self.ticket_id.filter(|_| self.life.state() == State::Waiting);
+        let delay = ticket.map(|ticket| self.node.start_queue.report_delay(ticket));
+        self.node.log_schedule.next(&self.log_watch) + delay.unwrap_or_default()
     }
 
     /// Reads new text in the log and keeps the log below its limit. Returns when to poll again, and
@@ -59,7 +88,7 @@ impl Task {
                 }
             }
         }
-        (self.node.log_schedule.next(&self.log_watch), grown)
+        (self.regular_poll(), grown)
     }
 
     /// Searches new text for lines that reveal another live copy of the agent's session, a stuck

@@ -81,6 +81,7 @@ impl Task {
             memory.map(|memory| Arc::new(MemoryWatch::new(self.group.clone(), memory, pid, swap)));
         *self.idling.rest.process() = Process { pid, watch, obstacle: String::new() };
         self.follow_swap_setting();
+        self.idling.rest.join_ticks();
     }
 
     /// Tells the watch of the running process whether swap counts towards the limit.

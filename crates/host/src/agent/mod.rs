@@ -178,6 +178,8 @@ pub(crate) struct Task {
     /// The next scan of HOME.
     home_scan: Pending<HomeSize>,
     log_watch: LogWatch,
+    /// The next write to a quiet log.
+    log_change: Pending<()>,
     /// Time at which overflow of the log was last kept.
     log_cut_at: Option<Instant>,
     /// Line of the log that reveals another live copy of the agent's session; empty if there is
@@ -264,6 +266,7 @@ impl Task {
             home_size: None,
             home_scan: None,
             log_watch,
+            log_change: None,
             log_cut_at: None,
             double_run: String::new(),
             ports_taken: String::new(),
@@ -303,10 +306,9 @@ impl Task {
     /// starts the probes and scans that are due.
     pub(crate) async fn run(mut self: Box<Self>, mut orders: mpsc::Receiver<Order>) {
         if !self.begin(&mut orders).await {
-            self.fenced().await;
-            return;
+            return self.fenced().await;
         }
-        let mut next_poll = self.node.log_schedule.next(&self.log_watch);
+        let mut next_poll = self.regular_poll();
         let (mut host_is_gone, mut report_at) = (false, None::<Instant>);
         loop {
             let due = self.due();
@@ -336,6 +338,7 @@ impl Task {
                 lives = finished(&mut self.liveness_probe) => lives.map(liveness),
                 step = finished(&mut self.idling.work) => { self.idled(step); None }
                 parts = finished(&mut self.tuned.reading) => { self.take_tuning(parts); None }
+                () = finished(&mut self.log_change) => None,
                 size = finished(&mut self.home_scan) => self.home_scanned(size),
                 updated = finished(&mut self.updating) => {
                     self.updated(updated);
@@ -366,9 +369,9 @@ impl Task {
                 self.handle(event);
             }
             self.begin_due_work();
+            next_poll = next_poll.min(self.regular_poll());
             if host_is_gone && self.life.at_rest() {
-                self.end(report_at.is_some());
-                return;
+                return self.end(report_at.is_some());
             }
         }
     }

@@ -136,12 +136,25 @@ impl NodeHomes {
         cancelled: &CancellationToken,
         remote: &Remote<'_>,
     ) -> Result<SyncEnd, CopyError> {
-        match self.update_from(runtime, cancelled, remote, true) {
-            Err(CopyError::Call(status)) if is_base_unknown(&status) => {
-                self.update_from(runtime, cancelled, remote, false)
-            }
+        self.update_with(runtime, cancelled, remote, &|_| {})
+    }
+
+    /// Like [`NodeHomes::update`]. Calls `on_safe`, perhaps twice, as soon as the agent would continue
+    /// with the new state after a power cut of both nodes.
+    pub(super) fn update_with(
+        &self,
+        runtime: &Handle,
+        cancelled: &CancellationToken,
+        remote: &Remote<'_>,
+        on_safe: &dyn Fn(&SyncEnd),
+    ) -> Result<SyncEnd, CopyError> {
+        let update =
+            |builds_on_last| self.update_from(runtime, cancelled, remote, builds_on_last, on_safe);
+        let updated = match update(true) {
+            Err(CopyError::Call(status)) if is_base_unknown(&status) => update(false),
             result => result,
-        }
+        };
+        updated.inspect(on_safe)
     }
 
     /// Sends `requests` to the other node, and passes each response to `take`. This blocks.
@@ -172,6 +185,7 @@ impl NodeHomes {
         cancelled: &CancellationToken,
         remote: &Remote<'_>,
         builds_on_last: bool,
+        on_safe: &dyn Fn(&SyncEnd),
     ) -> Result<SyncEnd, CopyError> {
         let began = Instant::now();
         let is_arrival: bool = remote.replaces_newer && remote.point.is_empty();
@@ -202,11 +216,17 @@ impl NodeHomes {
             return Err(CopyError::NoNewer);
         }
         let label = self.copy(remote.agent).map(|copy| copy.label).filter(|label| {
-            (label.base, label.is_final, label.generation, label.origin.line)
-                == (end.base, end.r#final, end.generation, end.line)
+            (label.uid, label.is_final, label.generation, label.origin.line)
+                == (remote.uid, end.r#final, end.generation, end.line)
         });
-        if is_changed || label.is_none() {
-            receiver.finish()?;
+        if is_changed || label.is_none_or(|label| label.base != end.base) {
+            receiver.finish_with(|| {
+                // The leader chooses a copy by its label, so a new rank has to be there first.
+                if label.is_some() {
+                    self.note_synced(remote.agent, began);
+                    on_safe(&end);
+                }
+            })?;
             self.reread(remote.agent);
         } else {
             drop(receiver);

@@ -35,6 +35,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// Pause between two checks for new earlier states.
 const POINTS_PAUSE: Duration = Duration::from_secs(600);
+/// Longest time for which the first copy of a new agent waits for the agent's first start.
+const FIRST_START_MAX: Duration = Duration::from_secs(10);
 
 /// Time after which a keeper fetches no further earlier state before the next update of its copy.
 const FETCHING_MAX: Duration = Duration::from_secs(2);
@@ -147,7 +149,9 @@ struct Keeper {
 #[derive(Clone, Copy)]
 enum Next {
     After(Duration),
-    /// The agent is stopped, and its HOME differs from the response with this `base`.
+    /// The new agent has a HOME.
+    Started,
+    /// HOME differs from the response with this `base`.
     Changed {
         base: u64,
     },
@@ -174,7 +178,7 @@ impl NodeHomes {
             }
             wanted.insert(agent.clone());
             if let Some(kept) = kept.get(&agent).filter(|kept| kept.order == order) {
-                kept.urgent.send_replace(is_urgent);
+                kept.urgent.send_if_modified(|was| std::mem::replace(was, is_urgent) != is_urgent);
                 kept.fit.home_bytes.store(home_bytes, Relaxed);
                 if *kept.lacking.borrow() != lacking {
                     kept.lacking.send_replace(lacking);
@@ -249,7 +253,9 @@ impl Keeper {
     async fn run(mut self) {
         let cancelled = self.cancelled.clone();
         let homes = Arc::clone(&self.homes);
-        let mut next = Next::After(Duration::ZERO);
+        let is_new = self.order.source.as_ref().is_some_and(|source| source.generation == 1)
+            && homes.copy(&self.agent).is_none();
+        let mut next = if is_new { Next::Started } else { Next::After(Duration::ZERO) };
         while cancelled.run_until_cancelled(self.wait_unless_asked(next)).await.is_some() {
             let mut asked = self.asked.clone();
             let answered = *self.answered.borrow();
@@ -285,7 +291,12 @@ impl Keeper {
                     Ok(_) = self.lacking.wait_for(|lacking| !lacking.is_empty()) => {}
                 }
             }
-            (Next::Changed { .. }, None) => sleep(self.homes.pause).await,
+            (Next::Started, Some(source)) => {
+                timeout(FIRST_START_MAX, self.homes.rest(source, &self.agent, 0))
+                    .await
+                    .unwrap_or(())
+            }
+            (Next::Changed { .. } | Next::Started, None) => sleep(self.homes.pause).await,
             (Next::After(pause), _) => timeout(pause, self.pause_if_urgent()).await.unwrap_or(()),
         }
     }
@@ -365,13 +376,17 @@ impl Keeper {
             point: "",
             replaces_newer: false,
         };
-        let end = self.homes.update(&Handle::current(), &self.cancelled, &remote)?;
-        if end.generation == source.generation {
-            self.answered.send_replace(asked);
-        }
+        let answer = |end: &SyncEnd| {
+            if end.generation == source.generation {
+                self.answered.send_replace(asked);
+            }
+        };
+        let end = self.homes.update_with(&Handle::current(), &self.cancelled, &remote, &answer)?;
         // New points wait for the fetched ones, because those may be recent enough.
         let is_complete = self.fetch_lacking();
-        if is_complete && self.points_updated.is_none_or(|at| at.elapsed() >= POINTS_PAUSE) {
+        // An empty HOME is not worth the first points.
+        let is_due = self.points_updated.map_or(end.entries > 0, |at| at.elapsed() >= POINTS_PAUSE);
+        if is_complete && is_due {
             self.homes.of(&self.agent).update_points(std::time::SystemTime::now())?;
             self.homes.reread(&self.agent);
             self.points_updated = Some(Instant::now());

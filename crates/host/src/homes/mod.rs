@@ -9,11 +9,12 @@
 //! an agent starts. `versions.rs` saves a HOME before a newer version of the runtime uses it.
 //! `serving.rs` answers other nodes with the state that `served.rs` chooses, and `starts.rs` tells
 //! which HOMEs the node should have. `pacing.rs` limits freezes and pauses, `turns.rs` the number
-//! of rounds at once, and `resting.rs` spares the rounds of stopped agents. `purging.rs` erases the
+//! of rounds at once, and `resting.rs` spares the rounds of quiet agents. `purging.rs` erases the
 //! files of purged agents. `histories.rs` fetches the earlier states that other nodes have.
 //! `backup_files.rs` says where the files for backups lie. `demands.rs` asks keepers for a round at
 //! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
 //! `room.rs` frees room on the disk, and `marks.rs` marks agents during an operation.
+//! `quiet.rs` answers the calls of `resting.rs` on the node of the agent.
 //! `last_use.rs` remembers when each agent was last used.
 
 pub(crate) mod arrival;
@@ -28,6 +29,7 @@ pub(crate) mod marks;
 pub(crate) mod pacing;
 mod peers;
 mod purging;
+pub(crate) mod quiet;
 mod resting;
 mod room;
 pub(crate) mod served;

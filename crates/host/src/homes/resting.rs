@@ -1,8 +1,10 @@
-//! Keeps the copies of stopped agents current with one call for each node.
+//! Keeps the copies of quiet agents current with one call for each node.
 //!
-//! The HOME of a stopped agent changes only by an import, a restore or a start. A round for each of
-//! thousands of such agents would keep a core busy, and a long pause would delay the first round
-//! after a start.
+//! A round for each of thousands of agents that write nothing would keep a core busy, and a long
+//! pause would let their copies grow old. `quiet.rs` has the other node's side.
+//!
+//! The same call delays the first copy of a new agent until the agent has a HOME. An empty copy
+//! would double the rounds in a burst of creates.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -25,6 +27,15 @@ use crate::homes::table::NodeHomes;
 
 /// Longest time to wait for the other node's answer.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Pause between two questions whether new agents have their HOMEs.
+const FIRST_COPY_POLL: Duration = Duration::from_millis(200);
+
+/// Names the copies that share a call.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Batch {
+    node: u64,
+    has_first_copies: bool,
+}
 
 /// A copy whose keeper waits until HOME changes.
 struct Waiting {
@@ -39,45 +50,46 @@ struct OfNode {
     copies: BTreeMap<AgentId, Waiting>,
 }
 
-/// The copies on this node whose agents are stopped, by the nodes with their HOMEs.
+/// The copies on this node whose agents are quiet, by the nodes with their HOMEs.
 #[derive(Default)]
-pub(crate) struct RestingCopies(Mutex<BTreeMap<u64, OfNode>>);
+pub(crate) struct RestingCopies(Mutex<BTreeMap<Batch, OfNode>>);
 
 impl RestingCopies {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, OfNode>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Batch, OfNode>> {
         self.0.lock().expect("no holder panics")
     }
 
     /// Returns the address of a node, and the agents and bases to ask it about. Forgets the node if
     /// no keeper waits any more.
-    fn question(&self, node: u64) -> Option<(HomeSource, Vec<(AgentId, u64)>)> {
+    fn question(&self, batch: Batch) -> Option<(HomeSource, Vec<(AgentId, u64)>)> {
         let mut nodes = self.lock();
-        let of_node = nodes.get_mut(&node)?;
+        let of_node = nodes.get_mut(&batch)?;
         of_node.copies.retain(|_, waiting| !waiting.wake.is_closed());
         if of_node.copies.is_empty() {
-            nodes.remove(&node);
+            nodes.remove(&batch);
             return None;
         }
         let copies = of_node.copies.iter().map(|(agent, waiting)| (agent.clone(), waiting.base));
         Some((of_node.source.clone(), copies.collect()))
     }
 
-    fn wake(&self, node: u64, agent: &AgentId) {
-        self.lock().get_mut(&node).and_then(|of_node| of_node.copies.remove(agent));
+    fn wake(&self, batch: Batch, agent: &AgentId) {
+        self.lock().get_mut(&batch).and_then(|of_node| of_node.copies.remove(agent));
     }
 }
 
 impl NodeHomes {
     /// Keeps the age of a copy low for as long as `source` confirms the response `base`. Returns
-    /// when the copy needs a round.
+    /// when the copy needs a round. The `base` of a copy that does not exist yet is 0.
     pub(super) async fn rest(self: &Arc<Self>, source: &HomeSource, agent: &AgentId, base: u64) {
         let (wake, woken) = oneshot::channel();
+        let batch = Batch { node: source.node_id, has_first_copies: base == 0 };
         {
             let mut nodes = self.resting.lock();
-            let of_node = match nodes.entry(source.node_id) {
+            let of_node = match nodes.entry(batch) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    tokio::spawn(Arc::clone(self).confirm_regularly(source.node_id));
+                    tokio::spawn(Arc::clone(self).confirm_regularly(batch));
                     new.insert(OfNode { source: source.clone(), copies: BTreeMap::new() })
                 }
             };
@@ -88,23 +100,27 @@ impl NodeHomes {
         let _ = woken.await;
     }
 
-    async fn confirm_regularly(self: Arc<Self>, node: u64) {
+    async fn confirm_regularly(self: Arc<Self>, batch: Batch) {
+        let pause = if batch.has_first_copies { FIRST_COPY_POLL } else { self.pause.mul_f64(0.9) };
+        let mut began = Instant::now();
         loop {
-            sleep(self.pause.mul_f64(0.9)).await;
-            let Some((source, copies)) = self.resting.question(node) else { return };
-            let began = Instant::now();
+            sleep(pause.saturating_sub(began.elapsed())).await;
+            let Some((source, copies)) = self.resting.question(batch) else { return };
+            began = Instant::now();
             // Without an answer, each keeper makes a round, and reports why that fails.
             let mut answers = self.ask(&source, &copies).await.unwrap_or_default().into_iter();
             let homes = Arc::clone(&self);
             let note = move || {
                 for (agent, base) in copies {
-                    if answers.next() != Some(true) || !homes.note_confirmed(&agent, base, began) {
-                        homes.resting.wake(node, &agent);
+                    let may_wait = answers.next() == Some(true)
+                        && (batch.has_first_copies || homes.note_confirmed(&agent, base, began));
+                    if !may_wait {
+                        homes.resting.wake(batch, &agent);
                     }
                 }
             };
             if spawn_blocking(note).await.is_err() {
-                self.resting.lock().remove(&node);
+                self.resting.lock().remove(&batch);
                 return;
             }
         }
@@ -126,7 +142,7 @@ impl NodeHomes {
     /// copy here is another one. This blocks.
     fn note_confirmed(&self, agent: &AgentId, base: u64, synced: Instant) -> bool {
         let is_same = self.copy(agent).is_some_and(|copy| copy.label.base == base);
-        let is_noted = is_same && self.touch(agent).is_ok();
+        let is_noted = is_same && self.of(agent).has_copy() && self.touch(agent).is_ok();
         if is_noted {
             self.note_synced(agent, synced);
         }

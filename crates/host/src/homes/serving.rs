@@ -7,11 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, CopyLabel, HomeLabel, Index, Watcher, permission::Readers};
+use fleet_home::{Abilities, Index, Watcher, permission::Readers};
 use fleet_types::{AgentId, NodeId};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::homes::{turns::Turns, writes::EarlyRound};
+use crate::{
+    homes::{
+        quiet::Quiet,
+        table::NodeHomes,
+        turns::Turns,
+        writes::{EarlyRound, WrittenHomes},
+    },
+    node::FULL_PASS_PAUSE,
+};
 
 /// HOMEs that are read at the same time, and long rounds besides them.
 const ROUNDS_MAX: usize = 2;
@@ -38,19 +46,10 @@ pub(crate) struct Remembered {
     pub(crate) abilities: Abilities,
     /// Time at which that answer began; none if the other node has listed its files.
     pub(crate) synced: Option<Instant>,
-    /// None unless the agent rested during that answer.
-    pub(crate) rest: Option<Rest>,
+    /// None unless the node can confirm that answer without a round.
+    pub(crate) quiet: Option<Quiet>,
     /// None unless the latest round has succeeded while the agent ran.
     pub(crate) early_round: Option<EarlyRound>,
-}
-
-/// The circumstances of a resting agent. A copy stays current while they do not change.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rest {
-    /// Value that changes with each order for the agent.
-    pub(crate) order: u64,
-    pub(crate) home: Option<HomeLabel>,
-    pub(crate) copy: Option<CopyLabel>,
 }
 
 type RoundLock = Arc<tokio::sync::Mutex<()>>;
@@ -61,6 +60,7 @@ pub(crate) struct Serving {
     indexes: Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>,
     /// None if the kernel reports no changes, so that each round walks through its HOME.
     pub(crate) watcher: Option<Watcher>,
+    pub(super) written: Arc<WrittenHomes>,
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
     pub(crate) readers: Readers,
@@ -82,6 +82,7 @@ impl Serving {
         Self {
             indexes: Mutex::default(),
             watcher: watcher.ok(),
+            written: Arc::default(),
             key: Mutex::default(),
             readers: Readers::default(),
             downloads: Mutex::default(),
@@ -104,15 +105,17 @@ impl Serving {
     /// Waits until a reader's previous round for an agent has ended. The rounds of other readers go
     /// on, so that no acknowledgement waits for a backup or for the first copy of a move.
     pub(crate) async fn alone(&self, agent: &AgentId, reader: NodeId) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut reading = self.reading.lock().expect("no holder panics");
-            reading.retain(|_, turn| Arc::strong_count(turn) > 1);
-            reading.entry((agent.clone(), reader)).or_default().clone()
-        };
-        turn.lock_owned().await
+        self.round_lock(agent, reader).lock_owned().await
     }
 
-    /// Returns what the copy of `reader` has; none if that is forgotten.
+    pub(super) fn round_lock(&self, agent: &AgentId, reader: NodeId) -> RoundLock {
+        let mut reading = self.reading.lock().expect("no holder panics");
+        reading.retain(|_, turn| Arc::strong_count(turn) > 1);
+        reading.entry((agent.clone(), reader)).or_default().clone()
+    }
+
+    /// Returns what the copy of `reader` has; none if that is forgotten. Call this only after
+    /// [`Serving::alone`], because a confirmation may have taken the value for a moment.
     pub(crate) fn take(&self, agent: &AgentId, reader: NodeId) -> Option<Remembered> {
         let mut indexes = self.indexes.lock().expect("no holder panics");
         indexes.remove(&(agent.clone(), reader)).map(|(remembered, _)| remembered)
@@ -121,40 +124,33 @@ impl Serving {
     /// Remembers what the copy of `reader` has. This blocks.
     pub(crate) fn remember(&self, agent: &AgentId, reader: NodeId, remembered: Remembered) {
         let mut indexes = self.indexes.lock().expect("no holder panics");
-        let now = Instant::now();
-        let replaced = indexes.insert((agent.clone(), reader), (remembered, now));
-        let unused: Vec<_> =
-            indexes.extract_if(.., |_, (_, used)| now >= *used + INDEX_KEPT).collect();
+        let key = (agent.clone(), reader);
+        if remembered.early_round.is_some() {
+            remembered.index.on_write(self.written.reporter(key.clone()));
+        }
+        let replaced = indexes.insert(key, (remembered, Instant::now()));
         // Dropping a large index takes long, and other rounds must not wait for that.
         drop(indexes);
-        drop((replaced, unused));
+        drop(replaced);
     }
 
-    /// Returns whether the answer `base` is still current for an agent that rests in this way.
-    pub(crate) fn confirm(&self, agent: &AgentId, reader: NodeId, base: u64, rest: &Rest) -> bool {
+    /// Passes the state of a copy to `visit`, which must not block, and counts that as a use.
+    pub(super) fn with_copy<T>(
+        &self,
+        key: &(AgentId, NodeId),
+        visit: impl FnOnce(&mut Remembered) -> Option<T>,
+    ) -> Option<T> {
         let mut indexes = self.indexes.lock().expect("no holder panics");
-        let Some((known, used)) = indexes.get_mut(&(agent.clone(), reader)) else { return false };
-        // An agent that has never run here has no HOME that could change.
-        let is_current = known.base == base
-            && known.rest.as_ref() == Some(rest)
-            && (rest.home.is_none() || known.index.is_quiet());
-        if is_current {
-            *used = Instant::now();
-            known.synced = Some(*used);
-        }
-        is_current
+        let (copy, used) = indexes.get_mut(key)?;
+        *used = Instant::now();
+        visit(copy)
     }
 
-    /// Returns the copies that lack a write and may have a round now, the longest wait first.
-    pub(super) fn written(&self) -> Vec<(EarlyRound, AgentId, NodeId)> {
-        let now: tokio::time::Instant = tokio::time::Instant::now();
-        let mut written: Vec<(EarlyRound, AgentId, NodeId)> = Vec::new();
-        for ((agent, reader), (copy, _)) in &*self.indexes.lock().expect("no holder panics") {
-            let is_due = |round: &EarlyRound| round.earliest <= now && copy.index.has_writes();
-            written.extend(copy.early_round.filter(is_due).map(|it| (it, agent.clone(), *reader)));
-        }
-        written.sort_unstable();
-        written
+    /// Returns the times for the next round of a copy that lacks a write.
+    pub(super) fn early_round(&self, key: &(AgentId, NodeId)) -> Option<EarlyRound> {
+        let indexes = self.indexes.lock().expect("no holder panics");
+        let (copy, _) = indexes.get(key)?;
+        copy.early_round.filter(|_| copy.index.has_writes())
     }
 
     /// Waits until `bytes` more may be sent for an answer that has sent `sent` bytes. This blocks.
@@ -169,6 +165,19 @@ impl Serving {
         };
         if sent >= BYTES_AT_ONCE {
             std::thread::sleep(pause);
+        }
+    }
+}
+
+impl NodeHomes {
+    /// Forgets the indexes whose readers do not come back. Never returns.
+    pub(crate) async fn forget_unused_indexes(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(FULL_PASS_PAUSE).await;
+            let mut indexes = self.serving.indexes.lock().expect("no holder panics");
+            let unused: Vec<_> =
+                indexes.extract_if(.., |_, (_, used)| used.elapsed() >= INDEX_KEPT).collect();
+            tokio::task::spawn_blocking(move || drop(unused));
         }
     }
 }

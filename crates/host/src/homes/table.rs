@@ -72,7 +72,7 @@ pub(crate) struct NodeHomes {
     pub(super) resting: RestingCopies,
     pub(super) updates: Turns,
     /// Shortest pause between two updates of a copy.
-    pub(super) pause: Duration,
+    pub(crate) pause: Duration,
     pub(crate) room: NodeRoom,
     /// Agents that are starting, and may have no process yet.
     pub(crate) starting: Marks,
@@ -241,8 +241,12 @@ impl NodeHomes {
         if stored.is_some_and(|at| at.elapsed().is_ok_and(|age| age < TOUCH_PAUSE)) {
             return Ok(());
         }
-        self.of(agent).touch(SystemTime::now())?;
-        self.reread(agent);
+        let now = SystemTime::now();
+        self.of(agent).touch(now)?;
+        let mut known = self.known.lock().expect("no holder panics");
+        if let Some(copy) = known.get_mut(agent).and_then(|known| known.copy.as_mut()) {
+            copy.label.synced = now;
+        }
         Ok(())
     }
 

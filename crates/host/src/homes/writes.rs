@@ -4,14 +4,23 @@
 //! acknowledgement back. An early round shortens the time in which a lost node loses a message.
 //! The round replaces the keeper's next regular round, so an idle agent causes no further work.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fleet_home::Round;
-use tokio::time::{Instant, sleep};
+use fleet_types::{AgentId, NodeId};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use crate::homes::table::NodeHomes;
 
-/// Pause between two looks for writes.
+/// Pause before each look at the written HOMEs. An acknowledgement often follows a write within
+/// this time, and its round serves both.
 const LOOK: Duration = Duration::from_millis(200);
 /// Shortest pause between a round and a round for further writes of the same agent.
 const PAUSE_MIN: Duration = Duration::from_millis(600);
@@ -27,7 +36,7 @@ const NODE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The times for a round that a write starts. They follow from the cost of the previous round.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EarlyRound {
-    pub(super) earliest: Instant,
+    earliest: Instant,
     node_pause: Duration,
 }
 
@@ -41,10 +50,36 @@ impl EarlyRound {
     }
 }
 
+/// The copies whose HOMEs were written since the last look.
+#[derive(Default)]
+pub(super) struct WrittenHomes {
+    copies: Mutex<BTreeSet<(AgentId, NodeId)>>,
+    added: Notify,
+}
+
+impl WrittenHomes {
+    /// Returns the function that adds a copy.
+    pub(super) fn reporter(self: &Arc<Self>, copy: (AgentId, NodeId)) -> impl FnOnce() + use<> {
+        let written = self.clone();
+        move || {
+            written.copies.lock().expect("no holder panics").insert(copy);
+            written.added.notify_one();
+        }
+    }
+}
+
 impl NodeHomes {
-    /// Starts a round for the written HOME that has waited longest. Returns the following pause.
-    fn start_early_round(&self) -> Option<Duration> {
-        self.serving.written().into_iter().find_map(|(round, agent, reader)| {
+    /// Starts a round for the `written` HOME that has waited longest, and removes the copies that
+    /// lack no write any more. Returns the following pause.
+    fn start_early_round(&self, written: &mut BTreeSet<(AgentId, NodeId)>) -> Option<Duration> {
+        let now = Instant::now();
+        let mut due = BTreeSet::new();
+        written.retain(|copy| {
+            let round = self.serving.early_round(copy);
+            due.extend(round.filter(|it| it.earliest <= now).map(|it| (it, copy.clone())));
+            round.is_some()
+        });
+        due.into_iter().find_map(|(round, (agent, reader))| {
             let generation: u64 = self.home_label(&agent)?.generation;
             let is_started: bool = self.demands.is_keeper(&agent, reader)
                 && self.demands.start_round(&(agent, generation));
@@ -54,8 +89,15 @@ impl NodeHomes {
 
     /// Starts rounds after writes, for as long as the daemon runs.
     pub(crate) async fn follow_writes(self: Arc<Self>) {
+        let reported = &self.serving.written;
+        let mut written = BTreeSet::new();
         loop {
-            sleep(self.start_early_round().unwrap_or(LOOK)).await;
+            if written.is_empty() {
+                reported.added.notified().await;
+                sleep(LOOK).await;
+            }
+            written.append(&mut reported.copies.lock().expect("no holder panics"));
+            sleep(self.start_early_round(&mut written).unwrap_or(LOOK)).await;
         }
     }
 }

@@ -122,10 +122,14 @@ impl Host {
 
     /// Returns a freezer for the processes of an agent that may run here.
     pub(crate) fn freezer(&self, agent: &AgentId) -> Option<Freezer> {
-        let class = self.state.lock().expect("no holder panics").agents.get(agent)?.class;
-        let group = self.agent_group(class, agent);
+        let group = self.state.lock().expect("no holder panics").agents.get(agent)?.group.clone();
         let is_empty = group.is_empty().unwrap_or(true);
         (!is_empty).then(|| Freezer::new(group, self.shared.thawer.clone()))
+    }
+
+    /// Returns the processor time of an agent, in microseconds; none if it is unknown.
+    pub(crate) fn cpu_time_us(&self, agent: &AgentId) -> Option<u64> {
+        self.shared.rests.of(agent)?.cpu_time_us()
     }
 
     /// Returns false if the agent certainly has no process with this id.

@@ -8,10 +8,7 @@ use fleet_proto::{
 use fleet_supervision::rest::{State, View};
 use fleet_types::AgentId;
 
-use crate::{
-    agent::work,
-    host::{Host, class_of},
-};
+use crate::{agent::work, host::Host};
 
 impl Host {
     /// Returns the work that the end of an agent's process would interrupt.
@@ -20,9 +17,9 @@ impl Host {
     }
 
     fn measure_agent(&self, id: &AgentId, assignment: &Assignment) -> Option<MeasuredAgent> {
-        let rest = self.shared.rests.of(id)?;
-        let group = self.agent_group(class_of(assignment), id);
-        let Load { charge, cpu_time_us } = group.load(rest.memory.as_ref())?;
+        let rest =
+            self.shared.rests.of(id).filter(|rest| assignment.run || rest.process().pid != 0)?;
+        let Load { charge, cpu_time_us } = rest.load()?;
         let View { state, state_ms, .. } = rest.view();
         let obstacle: String = rest.process().obstacle.clone();
         let rest = match state {

@@ -11,6 +11,7 @@
 mod adoption;
 mod homes;
 mod measuring;
+mod own_states;
 mod points;
 pub(crate) mod readiness;
 mod room;
@@ -61,6 +62,7 @@ use crate::{
     node::{
         crash_history::CrashHistories,
         disk::DiskProbe,
+        file_events::FileEvents,
         file_sets::FileSets,
         foreign_files::{ForeignFiles, Places},
         home_usage::DiskGrowth,
@@ -127,6 +129,7 @@ pub struct HostOptions {
 /// The host's view of an agent's task.
 struct AgentTask {
     class: AgentClass,
+    group: Group,
     /// Uid and generation of the agent. An earlier agent with the same name has a lower value.
     identity: (u32, u64),
     /// Revision of the last assignment that the task received.
@@ -294,6 +297,7 @@ impl Host {
             thawer: Thawer::start(),
             observed: Observed::default(),
             log_schedule: PollSchedule::new(),
+            file_events: FileEvents::start(),
             crash_histories,
             disk_growth: DiskGrowth::start(Path::new(HOMES), low),
             logs: options.data_dir.join("logs"),
@@ -340,9 +344,11 @@ impl Host {
     fn start_chores(&self) {
         self.watch_room();
         tokio::spawn(self.clone().remove_old_logs());
+        tokio::spawn(self.clone().save_own_states());
         tokio::spawn(self.clone().share_processor());
         tokio::spawn(self.clone().follow_versions());
         tokio::spawn(self.homes().clone().follow_writes());
+        tokio::spawn(self.homes().clone().forget_unused_indexes());
         tokio::spawn(self.homes().last_uses.clone().keep_saved());
         tokio::spawn(self.clone().remove_old_secrets());
         let trimmer = Trimmer {
@@ -712,10 +718,12 @@ impl Host {
         let (group, log) = (self.agent_group(class, &id), self.log(&id));
         let (orders, queue) = mpsc::channel(ORDERS_WAITING_MAX);
         let (shared, context) = (self.shared.clone(), self.class_context(class).clone());
-        let mut task = Task::new(id.clone(), shared, context, group, log, assignment, adopted);
+        let mut task =
+            Task::new(id.clone(), shared, context, group.clone(), log, assignment, adopted);
         task.join_queue_early();
         state.tasks[class as usize].spawn(Box::new(task).run(queue));
-        let task = AgentTask { class, identity, revision, surroundings, removed: false, orders };
+        let task =
+            AgentTask { class, group, identity, revision, surroundings, removed: false, orders };
         state.agents.insert(id, task);
     }
 }

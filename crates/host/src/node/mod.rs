@@ -9,6 +9,7 @@
 //! - `port_watcher.rs` finds free ports, and `reserved_ports.rs` keeps the kernel from using them.
 //! - `separation.rs` keeps agents from the listeners of other fleets.
 //! - `log_watch.rs` searches the logs of agents, and `log_cleanup.rs` removes old ones.
+//! - `file_events.rs` wakes a task when a log or a configuration changes.
 //! - `crash_history.rs` remembers crashes when the daemon restarts.
 //! - `secret_files.rs` writes the secrets of agents.
 //! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
@@ -19,6 +20,7 @@
 
 pub(crate) mod crash_history;
 pub mod disk;
+pub(crate) mod file_events;
 pub(crate) mod file_sets;
 pub(crate) mod foreign_files;
 pub(crate) mod home_files;
@@ -37,3 +39,6 @@ pub(crate) mod swap_budget;
 pub mod task_files;
 pub(crate) mod task_logs;
 pub(crate) mod trimming;
+
+/// Pause between two visits to an agent for which nothing has reported a change.
+pub(crate) const FULL_PASS_PAUSE: std::time::Duration = std::time::Duration::from_secs(60);

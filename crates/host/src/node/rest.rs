@@ -1,7 +1,8 @@
 //! Drives the table of rest (`fleet_supervision::rest`), which all agents of the node share.
 //!
 //! Every call for an agent holds a [`Visit`], which wakes the agent and keeps it awake. One task
-//! gives the table the agents' counters, and freezes the dozers that wait for a permit.
+//! gives the table the agents' counters, and freezes the dozers that wait for a permit. That task
+//! visits only the agents that may rest or have a memory limit, and all agents once a minute.
 
 use std::{
     collections::BTreeMap,
@@ -9,13 +10,16 @@ use std::{
     time::Duration,
 };
 
-use fleet_process::{Freezer, MemoryGroup, MemoryWatch, ReadAhead, SwapState};
+use fleet_process::{Freezer, Load, LoadMeter, MemoryGroup, MemoryWatch, ReadAhead, SwapState};
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::rest::{self, Action, Event, Key, Rules, State, Table, Trim, Usage, View};
 use fleet_types::AgentId;
-use tokio::sync::watch;
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, timeout_at},
+};
 
-use crate::node::memory::Memory;
+use crate::node::{FULL_PASS_PAUSE, memory::Memory};
 
 /// The table, with the receivers of its actions.
 struct Driven {
@@ -45,6 +49,10 @@ pub(crate) struct Rests {
     /// Read the clock only with this lock, so that the table's time never runs backwards.
     driven: Mutex<Driven>,
     by_id: Mutex<BTreeMap<AgentId, Weak<Rest>>>,
+    /// The agents that the next tick visits.
+    ticking: Mutex<BTreeMap<Key, Weak<Rest>>>,
+    /// Wakes the task, which makes no ticks without such agents.
+    pub(super) tick_wanted: Notify,
 }
 
 /// The rest of one agent, which its task shares with the node.
@@ -54,6 +62,7 @@ pub(crate) struct Rest {
     pub(crate) memory: Option<MemoryGroup>,
     pub(crate) pages: Arc<ReadAhead>,
     freezer: Freezer,
+    meter: Mutex<LoadMeter>,
     state: watch::Receiver<State>,
     process: Mutex<Process>,
     rests: Arc<Rests>,
@@ -112,12 +121,44 @@ impl Rest {
         let _ = self.state.clone().wait_for(|state| condition(*state)).await;
     }
 
+    /// Lets the ticks visit the agent. Call this after the agent got a profile or a memory watch.
+    pub(crate) fn join_ticks(self: &Arc<Self>) {
+        if self.rests.ticking().insert(self.key, Arc::downgrade(self)).is_none() {
+            self.rests.tick_wanted.notify_one();
+        }
+    }
+
+    fn leave_ticks_unless_needed(&self) {
+        // The lock comes first, so that the removal cannot undo a later `join_ticks`.
+        let mut ticking = self.rests.ticking();
+        let is_limited = self.process().watch.as_ref().is_some_and(|watch| watch.is_limited());
+        if self.state() == State::Off && !is_limited {
+            ticking.remove(&self.key);
+            drop(ticking);
+            self.freezer.thaw();
+        }
+    }
+
+    /// Returns the processor time of the agent, in microseconds; none without a control group.
+    pub(crate) fn cpu_time_us(&self) -> Option<u64> {
+        self.meter.lock().expect("no holder panics").cpu_time_us()
+    }
+
+    /// Measures the agent; none if it has no process.
+    pub(crate) fn load(&self) -> Option<Load> {
+        if self.state() == State::Off {
+            return self.meter.lock().expect("no holder panics").load(self.memory.as_ref());
+        }
+        // A trim changes the memory of an agent that does not run.
+        self.freezer.group().load(self.memory.as_ref())
+    }
+
     /// Reads the agent's counters; none if its control group is gone.
     fn usage(&self) -> Option<Usage> {
         let pid: u32 = self.process().pid;
         let waited: Duration = waited_for_processor(pid).unwrap_or_default();
         Some(Usage {
-            used_us: self.freezer.group().cpu_time_us()?,
+            used_us: self.cpu_time_us()?,
             waited_us: u64::try_from(waited.as_micros()).ok()?,
             pages_read: self.memory.as_ref().and_then(MemoryGroup::pages_read).unwrap_or(0),
         })
@@ -126,6 +167,7 @@ impl Rest {
 
 impl Drop for Rest {
     fn drop(&mut self) {
+        self.rests.ticking().remove(&self.key);
         let driven: &mut Driven = &mut self.rests.driven();
         driven.table.remove(self.key);
         driven.agents.remove(&self.key);
@@ -150,7 +192,13 @@ impl Rests {
     pub(crate) fn new(idle_after: Duration, cores: usize) -> Self {
         let rules: Rules = Rules::new(idle_after.as_millis().try_into().unwrap_or(u64::MAX), cores);
         let driven: Driven = Driven { table: Table::new(rules), agents: BTreeMap::new() };
-        Self { rules, driven: Mutex::new(driven), by_id: Mutex::default() }
+        Self {
+            rules,
+            driven: Mutex::new(driven),
+            by_id: Mutex::default(),
+            ticking: Mutex::default(),
+            tick_wanted: Notify::new(),
+        }
     }
 
     fn driven(&self) -> MutexGuard<'_, Driven> {
@@ -159,6 +207,10 @@ impl Rests {
 
     fn by_id(&self) -> MutexGuard<'_, BTreeMap<AgentId, Weak<Rest>>> {
         self.by_id.lock().expect("no holder panics")
+    }
+
+    fn ticking(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<Rest>>> {
+        self.ticking.lock().expect("no holder panics")
     }
 
     /// Adds an agent that does not rest yet. The agent leaves the table with the returned value.
@@ -174,6 +226,7 @@ impl Rests {
             key,
             memory,
             pages: Arc::new(ReadAhead::new(freezer.group().clone())),
+            meter: Mutex::new(LoadMeter::new(freezer.group().clone())),
             freezer,
             state: sender.subscribe(),
             process: Mutex::default(),
@@ -196,6 +249,11 @@ impl Rests {
         all.values().filter_map(Weak::upgrade).collect()
     }
 
+    /// Returns the agents that may rest or have a memory limit.
+    pub(crate) fn watched(&self) -> Vec<Arc<Rest>> {
+        self.ticking().values().filter_map(Weak::upgrade).collect()
+    }
+
     /// Gives the table a measurement of the node, and returns the next agent to trim.
     pub(crate) fn next_trim(&self, memory: rest::Memory) -> Option<Trim> {
         let table: &mut Table = &mut self.driven().table;
@@ -207,12 +265,25 @@ impl Rests {
     pub(crate) async fn run(self: Arc<Self>, memory: Arc<Memory>) {
         let pause: Duration = Duration::from_millis(rest::TICK_MS.min(self.rules.window_ms()));
         let mut was_crowded: bool = false;
+        let mut swap = memory.swap_state();
+        let mut full_pass_at = Instant::now() + FULL_PASS_PAUSE;
         loop {
+            if self.ticking().is_empty() {
+                // The timeout is the usual end of this wait.
+                let _ = timeout_at(full_pass_at, self.tick_wanted.notified()).await;
+            }
             tokio::time::sleep(pause).await;
             let rests: Arc<Self> = self.clone();
-            let swap: SwapState = memory.swap_state();
-            let is_crowded: bool =
-                tokio::task::spawn_blocking(move || rests.tick(swap)).await.unwrap_or_default();
+            let previous_swap = std::mem::replace(&mut swap, memory.swap_state());
+            let agents = if swap != previous_swap || full_pass_at <= Instant::now() {
+                full_pass_at = Instant::now() + FULL_PASS_PAUSE;
+                self.all()
+            } else {
+                self.watched()
+            };
+            let is_crowded: bool = tokio::task::spawn_blocking(move || rests.tick(&agents, swap))
+                .await
+                .unwrap_or_default();
             if is_crowded && !was_crowded {
                 tracing::info!("many agents come back from rest; they take turns");
             }
@@ -221,8 +292,7 @@ impl Rests {
     }
 
     /// Measures, freezes and thaws the agents. Returns whether an agent waits. This blocks.
-    fn tick(&self, swap: SwapState) -> bool {
-        let all: Vec<Arc<Rest>> = self.all();
+    fn tick(&self, all: &[Arc<Rest>], swap: SwapState) -> bool {
         let measured = all.iter().filter(|rest| rest.view().needs_usage);
         let usages: BTreeMap<Key, Usage> =
             measured.filter_map(|rest| Some((rest.key, rest.usage()?))).collect();
@@ -231,7 +301,7 @@ impl Rests {
             let actions: Vec<Action> = driven.table.tick(&usages, boot_ms());
             driven.carry_out(actions);
         }
-        for rest in &all {
+        for rest in all {
             if !rest.view().is_frozen {
                 rest.freezer.thaw();
             } else if let Err(error) = rest.freezer.hold() {
@@ -240,6 +310,7 @@ impl Rests {
         }
         let watches = all.iter().filter_map(|rest| rest.process().watch.clone());
         watches.for_each(|watch| watch.check(swap));
+        all.iter().for_each(|rest| rest.leave_ticks_unless_needed());
         all.iter().any(|rest| rest.state().waits())
     }
 }

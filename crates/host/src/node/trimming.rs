@@ -46,10 +46,19 @@ impl Trimmer {
     /// Measures the agents and the node. This blocks.
     fn measure(&self, rests: &[Arc<Rest>]) -> rest::Memory {
         let may_rest = |rest: &&Arc<Rest>| rest.state() != State::Off;
-        let measured = rests.iter().filter(|rest| self.memory.settings.bytes > 0 || may_rest(rest));
-        let used_bytes: u64 = measured.map(|rest| charge(rest).uncached_bytes()).sum();
+        let mut used_bytes: u64 =
+            rests.iter().filter(may_rest).map(|rest| charge(rest).uncached_bytes()).sum();
+        if self.memory.settings.bytes > 0 {
+            let all = self.rests.all();
+            let loads = all.iter().filter(|rest| !may_rest(rest)).filter_map(|rest| rest.load());
+            used_bytes += loads.map(|load| load.charge.uncached_bytes()).sum::<u64>();
+        }
+        let previous_swap = self.memory.swap_state();
         let node: NodeMemory =
             self.memory.measure(used_bytes, rests.iter().filter(may_rest).count());
+        if self.memory.swap_state() != previous_swap {
+            self.rests.tick_wanted.notify_one();
+        }
         rest::Memory {
             total_bytes: node.total_bytes,
             available_bytes: node.available_bytes,
@@ -61,7 +70,7 @@ impl Trimmer {
     /// Measures the node, and trims one agent for some steps. Returns whether there was such an
     /// agent. This blocks.
     fn round(&self) -> bool {
-        let rests: Vec<Arc<Rest>> = self.rests.all();
+        let rests: Vec<Arc<Rest>> = self.rests.watched();
         let memory: rest::Memory = self.measure(&rests);
         let next: Option<Trim> = self.rests.next_trim(memory);
         // Dozers always have a little to give, which is not worth a wait.

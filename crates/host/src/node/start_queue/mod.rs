@@ -36,6 +36,8 @@ const REQUESTS_ARRIVE: Duration = Duration::from_secs(1);
 /// Longest wait of other work for urgent starts, and the pause between two checks.
 const YIELD_MAX: Duration = Duration::from_secs(30);
 const YIELD_POLL: Duration = Duration::from_millis(500);
+/// Number of places in the queue for which an agent reports its place one second less often.
+const PLACES_PER_SECOND: usize = 16;
 
 /// Identifies one start of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,6 +155,13 @@ impl StartQueue {
         let about = about.unwrap_or_default();
         let memory = if state.lacks_room() { "; the node has little memory left" } else { "" };
         format!("waits for its turn to start: {} before it{about}{memory}", forecast.ahead)
+    }
+
+    /// Returns by how much a waiting agent delays the next report of its place. Each start changes
+    /// all places, so the reports would otherwise grow with the square of the queue's length.
+    pub(crate) fn report_delay(&self, id: TicketId) -> Duration {
+        let seconds = self.state().forecast(id).ahead / PLACES_PER_SECOND;
+        Duration::from_secs(seconds as u64).min(super::FULL_PASS_PAUSE)
     }
 
     /// Returns for each runtime its average recent start time and how many of its agents can start
