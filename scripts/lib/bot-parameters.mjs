@@ -23,6 +23,7 @@ export async function readParameters(request) {
   for (const [name, value] of Object.entries(parameters)) {
     if (NUMBERS.includes(name)) parameters[name] = Number(value);
     if (FLAGS.includes(name)) parameters[name] = /^(true|yes|1)$/i.test(value);
+    if (name === "commands" && typeof value === "string") parameters[name] = JSON.parse(value);
   }
   return parameters;
 }

@@ -84,7 +84,7 @@ def try_texts(visit: Visit) -> None:
     for guest, command in enumerate(("/start", "/start table4", "/help", "/restart"), 30):
         visit.ask(guest, command, GREETING)
     expect(visit.gateway.chat("/new")[0] == GREETING, "no command through the node")
-    expect(visit.gateway.services()["menu"] in ([], "[]"), "an empty menu")
+    expect(visit.gateway.services()["menu"] == [], "an empty menu")
     for guest, wish in enumerate(("fail with 401", "fail with 402", "never finish"), 40):
         visit.ask(guest, wish, APOLOGY)
 
