@@ -153,7 +153,7 @@ fn a_customer_links_whatsapp_admits_a_guest_gets_a_bill_and_leaves() {
     }
     cedar.link(&maria, &["--relink"]);
     // OpenClaw misses the end of a link while it still connects.
-    guest_gets("are you back", "are you back");
+    guest_gets("question again", "question again");
     cedar.whatsapp("unlink", "");
     cedar.await_channel("not linked");
     cedar.link(&maria, &[]);

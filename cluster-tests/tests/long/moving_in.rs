@@ -111,7 +111,8 @@ fn openclaw_takes_the_examples() {
         assert_eq!(cluster.cli_with(&["secret", "set", secret], "made-up").code, 0);
     }
     // The plan compares the bot's configuration with the schema of the installed OpenClaw.
-    cluster.ok(&["plan", &example("telegram")]);
+    let plan = cluster.cli(&["plan", &example("telegram")]);
+    assert!(plan.out.contains("support/shop") && plan.err.is_empty(), "{plan:?}");
     cluster.ok(&["apply", &example("team")]);
     cluster.wait_ready_anywhere("team/gateway", 240);
     for member in ["steward", "guardian"] {
