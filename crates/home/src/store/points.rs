@@ -22,11 +22,11 @@ use crate::{
 };
 
 /// The points that are made from the copy, each kind with its period.
-const PERIODS: [(Series, Duration); 2] =
+pub(super) const PERIODS: [(Series, Duration); 2] =
     [(HOURLY, Duration::from_secs(3600)), (DAILY, Duration::from_secs(24 * 3600))];
 /// Maximum size and number of files of a copy of which points are made.
-const BYTES_MAX: u64 = 1 << 30;
-const ENTRIES_MAX: u64 = 100_000;
+pub(super) const BYTES_MAX: u64 = 1 << 30;
+pub(super) const ENTRIES_MAX: u64 = 100_000;
 
 impl HomeStore {
     /// Lists the HOME, the copy and the points, the newest first.
@@ -85,12 +85,8 @@ impl HomeStore {
         let available: u64 = self.room().available(Purpose::History);
         let copy: Option<CopyLabel> = copy.filter(|it| on_disk(it.bytes, it.entries) < available);
         for (series, period) in PERIODS {
-            let made = work.series(series.prefix);
             if let Some(copy) = &copy
-                && made.last().is_none_or(|(at, name)| {
-                    let time = now.duration_since(*at).unwrap_or(Duration::MAX);
-                    time >= period && !work.has_state(name, copy)
-                })
+                && work.is_due(series, period, copy.base, now)
             {
                 work.make_point(series.prefix, copy, now)?;
             }
@@ -155,10 +151,18 @@ impl Work {
         Ok(())
     }
 
-    /// Returns whether a point has the present state of the copy.
-    fn has_state(&self, point: &str, copy: &CopyLabel) -> bool {
-        let label = self.store.point_label(point);
-        copy.base != 0 && label.is_some_and(|label| label.base == copy.base)
+    /// Returns whether the newest point of a series is a period old, and lacks the state `base`.
+    pub(super) fn is_due(
+        &self,
+        series: Series,
+        period: Duration,
+        base: u64,
+        now: SystemTime,
+    ) -> bool {
+        let has_state = |name: &str| self.store.point_label(name).is_some_and(|it| it.base == base);
+        let Some((at, name)) = self.series(series.prefix).pop() else { return true };
+        now.duration_since(at).unwrap_or(Duration::MAX) >= period
+            && (base == 0 || !has_state(&name))
     }
 
     pub(super) fn make_point(

@@ -2,10 +2,12 @@
 
 use std::{
     fs,
+    os::unix::fs::MetadataExt,
     time::{Duration, SystemTime},
 };
 
-use super::fixture::Fixture;
+use super::fixture::{Fixture, Running};
+use crate::HomeLabel;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -57,4 +59,34 @@ fn a_home_that_was_left_is_kept_for_a_week() {
         store.points().iter().filter(|point| point.name.starts_with("left-")).count()
     };
     assert_eq!((count(6), count(8)), (1, 0));
+}
+
+#[test]
+fn a_home_without_a_copy_gets_points_that_later_writes_leave_alone() {
+    let fixture = Fixture::new();
+    let store = &fixture.store;
+    fs::create_dir_all(store.home()).unwrap();
+    store.label_home(HomeLabel { uid: fixture.uid, generation: 1 }).unwrap();
+    let write = |name: &str, text: &str| fs::write(store.home().join(name), text).unwrap();
+    let begin = SystemTime::now();
+    let points_after = |time: Duration| {
+        store.update_own_points(begin + time, &fixture.skip, fixture.limits, &Running).unwrap();
+        store.point_names()
+    };
+    write("constant", "stays");
+    write("memory", "first");
+    assert_eq!(points_after(Duration::ZERO).len(), 2);
+    write("memory", "the second");
+    assert_eq!(points_after(HOUR / 2).len(), 2, "no point is due");
+    let names = points_after(HOUR);
+    let read = |name: &String| fs::read_to_string(store.state_path(name).join("memory")).unwrap();
+    assert_eq!(names.iter().map(read).collect::<Vec<_>>(), ["first", "first", "the second"]);
+    assert_eq!(store.state_path(&names[2]).join("constant").metadata().unwrap().nlink(), 3);
+    assert_eq!(points_after(HOUR * 2), names, "the HOME is unchanged");
+    for hour in 3..30 {
+        write(&hour.to_string(), "");
+        points_after(HOUR * hour);
+    }
+    assert_eq!(store.point_names().len(), 24 + 2);
+    assert_eq!(store.copy_label(), None, "a state on the same disk is no copy");
 }

@@ -194,6 +194,12 @@ impl Demands {
         self.named.send_replace(Named { by_agent, are_available: keepers.are_available });
     }
 
+    /// Returns whether other nodes keep copies for this node, or soon will.
+    pub(crate) fn has_keepers(&self) -> bool {
+        let named = self.named.borrow();
+        named.are_available || !named.by_agent.is_empty()
+    }
+
     /// Forgets the agents that have left this node.
     pub(crate) fn retain(&self, is_here: impl Fn(&Run) -> bool) {
         let tables: &mut Tables = &mut self.tables();

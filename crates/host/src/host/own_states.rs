@@ -1,0 +1,73 @@
+//! Saves earlier states of the HOMEs on this node while no other node can keep their copies.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant, SystemTime},
+};
+
+use fleet_home::OwnPointError;
+use fleet_types::AgentId;
+
+use crate::{
+    home_service::Standstill,
+    homes::{arrival::follows, pacing::Pacing},
+    host::Host,
+};
+
+/// Pause between two checks, in pauses between updates of a copy: 10 minutes by default.
+const COPY_PAUSES: u32 = 120;
+/// Time for which a HOME is left alone after a visit, because states are hourly.
+const VISIT_PAUSE: Duration = Duration::from_secs(3_600);
+
+impl Host {
+    /// Saves the states that are due, one agent at a time. Never returns.
+    pub(super) async fn save_own_states(self) {
+        let mut visited: BTreeMap<AgentId, Instant> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(self.homes().pause * COPY_PAUSES).await;
+            visited.retain(|_, at| at.elapsed() < VISIT_PAUSE);
+            for (agent, runtime) in self.unkept_agents() {
+                if visited.contains_key(&agent) {
+                    continue;
+                }
+                let host = self.clone();
+                let id = agent.clone();
+                let saving = tokio::task::spawn_blocking(move || host.save_state(&id, &runtime));
+                if saving.await.unwrap_or(false) {
+                    visited.insert(agent, Instant::now());
+                }
+            }
+        }
+    }
+
+    /// Returns the agents that would have a keeper in a larger cluster, with their runtimes.
+    fn unkept_agents(&self) -> Vec<(AgentId, String)> {
+        if self.homes().demands.has_keepers() {
+            return Vec::new();
+        }
+        let state = self.state.lock().expect("no holder panics");
+        let following = state.assignments.agents.iter().filter(|(_, it)| follows(it));
+        following
+            .filter_map(|(id, it)| Some((id.clone(), it.spec.as_ref()?.runtime.clone())))
+            .collect()
+    }
+
+    /// Returns false if the next check should try again. This blocks.
+    fn save_state(&self, agent: &AgentId, runtime: &str) -> bool {
+        let limits = self.pacing(agent).limits(None);
+        let standstill = Standstill::new(self, agent, Pacing::stopping(&limits));
+        let skip = self.skipped(runtime);
+        let store = self.homes().of(agent);
+        let saved = store.update_own_points(SystemTime::now(), &skip, limits, &standstill);
+        self.homes().reread(agent);
+        if let Err(error) = &saved {
+            let error: &dyn std::error::Error = error;
+            tracing::warn!(%agent, error, "no earlier state of a HOME is saved");
+        }
+        match saved {
+            // A new agent may have written nothing yet.
+            Ok(()) => !store.point_names().is_empty(),
+            Err(error) => matches!(error, OwnPointError::TooLarge),
+        }
+    }
+}
