@@ -19,7 +19,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Monitoring", "top web events usage audit notify"),
             ("Nodes and placement", "node placement rebalance failover port"),
             ("Access", "access context mcp"),
-            ("Setup of machines", "init token join doctor set-address run compatibility"),
+            ("Setup of machines", "setup init token join doctor set-address run compatibility"),
             ("Backup and recovery", "backup recover restore"),
             ("This program", "version completion"),
         ],
@@ -95,6 +95,10 @@ fn option_groups(path: &str) -> &'static [Group] {
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]
         }
+        "setup" => &[(
+            "Answers",
+            "provider key-file model persona channel token-file audience telegram-server",
+        )],
         "init" | "join" => &[THIS_NODE],
         "restore" => &[CREDENTIALS, THIS_NODE],
         _ => &[],

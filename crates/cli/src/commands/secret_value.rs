@@ -67,17 +67,25 @@ fn read_keys() -> Result<Vec<u8>> {
     }
 }
 
-/// Asks for a value, and does not show what is typed.
-fn ask(secret: &str) -> Result<Vec<u8>> {
+/// Calls `prompt`, and reads a value without showing what is typed.
+pub(super) fn read_hidden(prompt: impl FnOnce() -> Result<()>) -> Result<Vec<u8>> {
     let usual = tcgetattr(stdin())?;
     let mut silent = usual.clone();
     // The kernel's own line editor would cut a line after 4,095 bytes.
     silent.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
     silent.special_codes[SpecialCodeIndex::VMIN] = 1;
     tcsetattr(stdin(), OptionalActions::Flush, &silent)?;
-    print!("Value of {secret}: ");
-    let typed = stdout().flush().map_err(Into::into).and_then(|()| read_keys());
+    let typed = prompt().and_then(|()| read_keys());
     tcsetattr(stdin(), OptionalActions::Flush, &usual)?;
+    typed
+}
+
+/// Asks for the value of a secret.
+fn ask(secret: &str) -> Result<Vec<u8>> {
+    let typed = read_hidden(|| {
+        print!("Value of {secret}: ");
+        Ok(stdout().flush()?)
+    });
     println!();
     typed
 }

@@ -14,6 +14,16 @@ use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 #[error("{}", explain(.0))]
 pub struct UnclearAddress(BTreeMap<IpAddr, String>);
 
+impl UnclearAddress {
+    /// Returns the first address of the device that has the default route of IPv4.
+    pub fn on_default_route(&self) -> Option<IpAddr> {
+        let routes = std::fs::read_to_string("/proc/net/route").ok()?;
+        let mut routes = routes.lines().filter_map(|line| line.split_once('\t'));
+        let (device, _) = routes.find(|(_, destination)| destination.starts_with("00000000"))?;
+        self.0.iter().find(|(_, name)| *name == device).map(|(ip, _)| *ip)
+    }
+}
+
 fn explain(candidates: &BTreeMap<IpAddr, String>) -> String {
     if candidates.is_empty() {
         return "this machine has no address besides loopback: connect it to a network, or pass \

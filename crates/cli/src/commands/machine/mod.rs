@@ -4,6 +4,7 @@
 
 mod daemon;
 mod doctor;
+mod first_bot;
 mod recover;
 mod restore;
 mod set_address;
@@ -18,6 +19,7 @@ use clap::Subcommand;
 use self::{
     daemon::Run,
     doctor::Doctor,
+    first_bot::Setup,
     recover::Recover,
     restore::Restore,
     set_address::SetAddress,
@@ -27,12 +29,20 @@ use crate::args::{CONFIG, Global};
 
 /// Replaces the C library's allocator, which took a tenth of the processor time of creating an
 /// agent. RocksDB uses jemalloc, too. `.cargo/config.toml` has its settings.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 // No doc comment, because clap would show it as the description of the whole program.
 #[derive(Subcommand)]
 pub enum Machine {
+    /// Set up a bot in six questions, and a cluster if there is none
+    ///
+    /// Checks each answer at once, writes a manifest without secrets, and applies it. An option
+    /// replaces its question. A repeated run goes on with the manifest, and overwrites nothing.
+    ///
+    /// Example: `fleet-cluster setup cafe/host`
+    Setup(Box<Setup>),
     /// Create a cluster with this machine as its first node
     ///
     /// Checks the machine as `doctor` does, writes your certificate to the context file, and starts
@@ -99,6 +109,7 @@ pub enum Machine {
 /// Carries out a command that works on the machine itself.
 pub async fn run(global: &Global, command: Machine) -> Result<ExitCode> {
     match command {
+        Machine::Setup(args) => Box::pin(first_bot::run(global, *args)).await,
         Machine::Init(init) => setup::init(global, init).await,
         Machine::Join(join) => setup::join(global, join).await,
         Machine::Doctor(doctor) => doctor::run(global, doctor).await,

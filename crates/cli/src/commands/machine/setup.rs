@@ -220,8 +220,8 @@ async fn check_machine(config: &Config, data: &DataDir, place: &Place) -> Result
     Ok(open)
 }
 
-/// Carries out `init`.
-pub async fn init(global: &Global, args: Init) -> Result<ExitCode> {
+/// Creates a cluster and its context file, without starting the daemon.
+pub async fn create_cluster(global: &Global, args: &Init) -> Result<()> {
     let (config, data, place) = place(&args.place, None)?;
     let path = new_context(global)?;
     warn(&place);
@@ -231,6 +231,12 @@ pub async fn init(global: &Global, args: Init) -> Result<ExitCode> {
     let context = setup::init(&data, &place, args.profile)?;
     context.save(&path).with_context(|| format!("writing {}", path.display()))?;
     eprintln!("cluster {} created; your certificate is in {}", context.cluster, path.display());
+    Ok(())
+}
+
+/// Carries out `init`.
+pub async fn init(global: &Global, args: Init) -> Result<ExitCode> {
+    create_cluster(global, &args).await?;
     start(&args.place).await?;
     eprintln!("next, to add a machine: fleet-cluster token create");
     Ok(ExitCode::SUCCESS)

@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use fleet_client::Client;
 use fleet_manifest::{
+    Session,
     plan::{Line, lines},
     words::effect::{cost, keys},
 };
@@ -48,6 +50,12 @@ pub(super) fn show(global: &Global, lines: &[Line]) -> Result<()> {
             (_, true) => table(),
         }
     })
+}
+
+/// Returns the plan, and prints no warnings.
+pub async fn quiet_plan(client: &Client, manifest: &Manifest) -> Result<Vec<Line>> {
+    let session = Session::new(client, &|_| {}, &|_| {});
+    lines(&session, manifest.rehearse(&session).await?).await
 }
 
 /// Carries out `plan`.

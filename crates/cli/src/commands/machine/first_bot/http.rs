@@ -1,0 +1,74 @@
+//! Gets JSON from a server outside the cluster, and follows no redirect.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use fleet_client::outbound;
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Most characters of a server's explanation that the command shows.
+const EXPLANATION_CHARS_MAX: usize = 300;
+
+/// The answer of a server.
+pub struct Answer {
+    pub status: StatusCode,
+    /// Null if the body is no JSON.
+    pub json: Value,
+}
+
+impl Answer {
+    /// Returns the status and the server's explanation, without the secret of the call.
+    pub fn explanation(&self, secret: &str) -> String {
+        let places = ["/error/message", "/0/error/message", "/error", "/description", "/message"];
+        let Some(text) = places.iter().find_map(|it| self.json.pointer(it)?.as_str()) else {
+            return self.status.to_string();
+        };
+        let text = if secret.is_empty() { text.into() } else { text.replace(secret, "***") };
+        let text: String = text.chars().take(EXPLANATION_CHARS_MAX).collect();
+        format!("{}: {text}", self.status.as_u16())
+    }
+}
+
+/// Checks the base address of a server. Errors leave out the address, which may have a secret.
+pub fn base_url(text: &str) -> Result<String> {
+    let uri =
+        text.parse::<Uri>().ok().filter(|it| matches!(it.scheme_str(), Some("http" | "https")));
+    uri.context("this is no address like https://example.com/v1")?;
+    ensure!(
+        !text.contains(['@', '?', '#']),
+        "the address must have no login and no query, because the manifest would show them"
+    );
+    Ok(text.trim_end_matches('/').into())
+}
+
+/// Gets a document. Errors name only the server, because the path may have a token.
+pub async fn get(url: &str, headers: &[(&str, String)]) -> Result<Answer> {
+    let uri: Uri = url.parse()?;
+    let server = uri.authority().context("the address names no server")?.as_str();
+    let mut request = Request::get(uri.path())
+        .header(header::HOST, server)
+        .header(header::USER_AGENT, "fleet-cluster");
+    for (name, value) in headers {
+        request = request.header(*name, value);
+    }
+    let request = request.body(String::new())?;
+    let exchange = async {
+        let stream = TokioIo::new(outbound::connect(&uri).await?);
+        let (mut sender, connection) = http1::handshake(stream).await?;
+        tokio::spawn(connection);
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+        let json = serde_json::from_slice(&bytes).unwrap_or_default();
+        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Answer { status: head.status, json })
+    };
+    tokio::time::timeout(TIMEOUT, exchange)
+        .await
+        .map_err(|_| anyhow!("{server} has not answered within {} s", TIMEOUT.as_secs()))?
+        .map_err(|error| anyhow!("the call to {server} failed: {error}"))
+}

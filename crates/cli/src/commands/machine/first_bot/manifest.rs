@@ -1,0 +1,188 @@
+//! Writes the answers as a manifest, and reads them back for a repeated run.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use fleet_text::{Text, yaml, yaml_writer};
+use fleet_types::{AgentId, limits::MANIFEST_BYTES_MAX};
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::{Channel, Secrets, Setup, interview, provider::Provider, refusal, telegram::Account};
+
+const TOKEN_SECRET: &str = "telegram";
+/// Budget of a bot for everyone, because the limit for each guest does not limit their number.
+const TOKENS_PER_DAY: &str = "2M";
+/// Longest answer of a model whose context is known, in tokens.
+const OUTPUT_TOKENS_MAX: u64 = 8_192;
+/// Shorter keys are placeholders for local servers, such as `ollama`, and may occur in any text.
+const REAL_SECRET_BYTES_MIN: usize = 12;
+
+/// Who may write to the bot.
+pub enum Audience {
+    /// The person with this Telegram id.
+    Me(u64),
+    Everyone,
+}
+
+/// A model that has answered.
+pub struct Model {
+    pub provider: Provider,
+    /// Empty if the provider needs no key.
+    pub key: String,
+    pub name: String,
+    pub context_tokens: Option<u64>,
+}
+
+/// The checked answers.
+pub struct Answers {
+    pub model: Model,
+    pub persona: String,
+    pub telegram: Option<(Account, Audience)>,
+}
+
+impl Answers {
+    /// Returns the secrets that the manifest names.
+    pub fn secrets(&self) -> Secrets {
+        let Model { provider, key, .. } = &self.model;
+        let key = (!key.is_empty()).then(|| (provider.secret_name(), key.clone()));
+        let token = self.telegram.iter().map(|(it, _)| (TOKEN_SECRET.into(), it.token.clone()));
+        key.into_iter().chain(token).collect()
+    }
+}
+
+/// Returns the manifest. Fails if a secret was pasted into another answer.
+pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
+    let Model { provider, key, name, context_tokens } = &answers.model;
+    let mut route = json!({"api": provider.api, "url": provider.url});
+    if !key.is_empty() {
+        route["secret"] = provider.secret_name().into();
+    }
+    let mut agent = json!({"runtime": runtime, "model": format!("main/{name}")});
+    agent["bot"] = json!({"persona": answers.persona, "audience": "me"});
+    if let Some(context) = context_tokens.filter(|tokens| *tokens > 0) {
+        let output = OUTPUT_TOKENS_MAX.min(context / 8);
+        agent["config"]["fleet-cluster"]["model"] =
+            json!({"context_tokens": context, "output_tokens": output});
+    }
+    if let Some((account, audience)) = &answers.telegram {
+        let mut channel = json!({"token": TOKEN_SECRET});
+        if let Some(server) = &account.server {
+            channel["server"] = server.as_str().into();
+        }
+        match audience {
+            Audience::Me(id) => channel["me"] = id.to_string().into(),
+            Audience::Everyone => {
+                agent["bot"]["audience"] = "everyone".into();
+                agent["tokens_per_day"] = TOKENS_PER_DAY.into();
+            }
+        }
+        agent["bot"]["channels"]["telegram"] = channel;
+    }
+    let fleet = json!({"models": {"main": route}, "agents": {id.agent.as_str(): agent}});
+    let text = yaml_writer::to_string(&json!({"fleets": {id.fleet.as_str(): fleet}}))?;
+    for (name, value) in answers.secrets() {
+        ensure!(
+            value.len() < REAL_SECRET_BYTES_MIN || !text.contains(&value),
+            "another answer contains the secret {name}, so nothing was written: answer without it"
+        );
+    }
+    Ok(format!("# `secret` and `token` name secrets that the cluster stores.\n{text}"))
+}
+
+/// Returns a temporary file beside the manifest, which shows that the folder takes files.
+pub fn draft(path: &Path) -> Result<NamedTempFile> {
+    NamedTempFile::new_in(path.parent().unwrap_or(path)).with_context(|| {
+        format!("{} cannot be written; --file names another place", path.display())
+    })
+}
+
+/// Writes the whole manifest or nothing.
+pub fn write(path: &Path, text: &str, replaces: bool) -> Result<()> {
+    let mut file = draft(path)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    let written = if replaces { file.persist(path) } else { file.persist_noclobber(path) };
+    written.map(drop).map_err(|it| it.error).with_context(|| format!("writing {}", path.display()))
+}
+
+/// The bot in an existing manifest.
+pub struct Written {
+    path: PathBuf,
+    agent: Value,
+    route: Value,
+    /// The provider's name for the model.
+    pub model: String,
+}
+
+impl Written {
+    /// Reads a manifest. Refuses a file that lacks the bot.
+    pub fn read(path: &Path, id: &AgentId) -> Result<Self> {
+        let documents = yaml::documents(&Text::read(path, MANIFEST_BYTES_MAX)?)?;
+        let found = documents.into_iter().find_map(|document| {
+            let root = document.root.into_json();
+            let fleet = &root["fleets"][id.fleet.as_str()];
+            let agent = &fleet["agents"][id.agent.as_str()];
+            agent.get("bot")?;
+            let (route, model) = agent["model"].as_str()?.split_once('/')?;
+            let route = fleet["models"][route].clone();
+            Some(Self { path: path.into(), agent: agent.clone(), route, model: model.into() })
+        });
+        found.ok_or_else(|| {
+            let path = path.display();
+            refusal(format!("{path} exists, and has no bot {id}: name another fleet or --file"))
+        })
+    }
+
+    pub fn provider(&self) -> Provider {
+        let text = |key: &str| self.route[key].as_str().unwrap_or_default().to_owned();
+        Provider { api: text("api"), url: text("url") }
+    }
+
+    pub fn key_secret(&self) -> Option<String> {
+        self.route["secret"].as_str().map(Into::into)
+    }
+
+    /// Returns a setting of the channel.
+    pub fn telegram(&self, key: &str) -> Option<String> {
+        self.agent["bot"]["channels"]["telegram"][key].as_str().map(Into::into)
+    }
+
+    fn has_audience(&self, answer: &str) -> bool {
+        let stated = self.agent["bot"]["audience"].as_str().unwrap_or("me");
+        match interview::audience(answer) {
+            Ok(Some(Audience::Me(id))) => {
+                stated == "me" && self.telegram("me") == Some(id.to_string())
+            }
+            _ => answer.eq_ignore_ascii_case(stated),
+        }
+    }
+
+    /// Refuses an option that the manifest contradicts, because one of the two would be lost.
+    pub fn check_options(&self, args: &Setup) -> Result<()> {
+        let provider = args.provider.as_deref().map(Provider::parse).transpose()?;
+        let has_telegram = self.telegram("token").is_some();
+        let server = args.telegram_server.clone().filter(|_| has_telegram);
+        let agreements = [
+            ("--runtime", args.runtime.as_ref().map(|it| self.agent["runtime"] == *it)),
+            ("--provider", provider.map(|it| it == self.provider())),
+            ("--key-file", args.key_file.as_ref().map(|_| self.key_secret().is_some())),
+            ("--model", args.model.as_ref().map(|it| self.model == *it)),
+            ("--persona", args.persona.as_ref().map(|it| self.agent["bot"]["persona"] == *it)),
+            ("--channel", args.channel.map(|it| (it == Channel::Telegram) == has_telegram)),
+            ("--audience", args.audience.as_ref().map(|it| self.has_audience(it))),
+            ("--telegram-server", server.map(|it| self.telegram("server") == Some(it))),
+        ];
+        match agreements.iter().find(|(_, agrees)| *agrees == Some(false)) {
+            None => Ok(()),
+            Some((option, _)) => Err(refusal(format!(
+                "{} exists, and differs from {option}: leave the option out, or overwrite the file \
+                 and the bot with --replace",
+                self.path.display()
+            ))),
+        }
+    }
+}

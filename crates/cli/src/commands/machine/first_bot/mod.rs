@@ -1,0 +1,198 @@
+//! The command `setup`: leads from installed packages to a bot that answers.
+//!
+//! The steps are: create the cluster (`cluster.rs`), ask and check (`interview.rs`), write the
+//! manifest (`manifest.rs`), store the secrets, and `apply`. A repeated run skips the steps that
+//! are done, so the manifest is the command's only state. Without `--replace`, a run only creates.
+
+mod cluster;
+mod http;
+mod interview;
+mod manifest;
+mod provider;
+mod telegram;
+mod terminal;
+
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Result, ensure};
+use clap::{Parser, ValueEnum};
+use fleet_client::Client;
+use fleet_proto::{
+    resource,
+    v1::{SetSecretRequest, manifest_step::Kind, secret_service_client::SecretServiceClient},
+};
+use fleet_types::AgentId;
+
+use self::manifest::Written;
+use crate::{
+    args::{Global, seconds},
+    client::{call, request_id},
+    commands::{
+        manifest::{
+            apply::{Apply, apply},
+            plan::quiet_plan,
+        },
+        secret,
+    },
+    exit::{self, Refused},
+    lookup::{find_fleet, list_agents, list_secrets, parse_agent},
+};
+
+/// Arguments of `setup`.
+#[derive(Parser)]
+pub struct Setup {
+    /// Name of the bot, in a fleet of its own
+    #[arg(value_name = "FLEET/AGENT", default_value = "my/bot")]
+    bot: String,
+    /// The gateway [default: nanobot if it is installed, or else openclaw]
+    #[arg(long, value_name = "NAME")]
+    runtime: Option<String>,
+    /// The manifest [default: FLEET.yaml]
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Ask again, and overwrite the manifest, the bot and its secrets; the bot's HOME stays
+    #[arg(long)]
+    replace: bool,
+    /// Address of this machine in a new cluster [default: its address on the default route]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    advertise: Option<String>,
+    /// Longest time for each wait, like 90s or 5m
+    #[arg(long, default_value = "10m", value_parser = seconds, value_name = "TIME")]
+    timeout: u64,
+    /// Name of the model's provider, or the base URL of a server with OpenAI's API
+    ///
+    /// Providers: openai, anthropic, gemini, openrouter, mistral, groq, deepseek. Servers on this
+    /// machine: ollama, llama.cpp, lmstudio, vllm. NAME=URL gives one of them another address.
+    #[arg(long, value_name = "NAME|URL")]
+    provider: Option<String>,
+    /// File with the provider's API key; - for standard input
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// The provider's name for the model [default: its only model]
+    #[arg(long, value_name = "NAME")]
+    model: Option<String>,
+    /// The bot's instructions, or @FILE
+    #[arg(long, value_name = "TEXT")]
+    persona: Option<String>,
+    /// Chat service; the manifest takes further ones [default: telegram, if you give a token]
+    #[arg(long)]
+    channel: Option<Channel>,
+    /// File with the bot's token from Telegram; - for standard input
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Who may write to the bot: everyone, me, or your numeric Telegram id
+    ///
+    /// With `me`, the command prints a link, and learns your id when you open the link.
+    #[arg(long, value_name = "WHO")]
+    audience: Option<String>,
+    /// Address of your own Bot API server
+    #[arg(long, env = "FLEET_CLUSTER_TELEGRAM_SERVER", value_name = "URL")]
+    telegram_server: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Channel {
+    Telegram,
+    None,
+}
+
+/// Secrets that are not stored yet: each name with its value.
+type Secrets = Vec<(String, String)>;
+
+fn refusal(text: String) -> anyhow::Error {
+    Refused { text, exit: exit::REFUSED }.into()
+}
+
+/// Returns the names of a fleet's secrets that have a value.
+async fn stored_secrets(client: &Client, id: &AgentId) -> Result<Vec<String>> {
+    let all = list_secrets(client, Some(id.fleet.as_str())).await?.secrets;
+    let stored = all.iter().filter(|secret| secret.version > 0);
+    Ok(stored.map(|secret| crate::output::last(&secret.name).to_owned()).collect())
+}
+
+/// Refuses a fleet that is in use. Returns the runtime of the bot that `--replace` replaces.
+async fn claim_fleet(client: &Client, args: &Setup, id: &AgentId) -> Result<Option<String>> {
+    let fleet = id.fleet.as_str();
+    let exists = find_fleet(client, fleet).await?.is_some();
+    let agents = if exists { list_agents(client, Some(fleet)).await?.agents } else { Vec::new() };
+    let way_out = "name a new fleet, as in `fleet-cluster setup other/bot`";
+    if agents.iter().any(|agent| agent.name != resource::agent(id)) {
+        return Err(refusal(format!("fleet {fleet} has other agents than {id}: {way_out}")));
+    }
+    if !args.replace && (exists || !stored_secrets(client, id).await?.is_empty()) {
+        return Err(refusal(format!(
+            "fleet {fleet} or its secrets exist already: {way_out}, or overwrite them \
+             with --replace"
+        )));
+    }
+    Ok(agents.first().and_then(|agent| Some(agent.spec.as_ref()?.runtime.clone())))
+}
+
+/// Refuses a manifest that would change anything, because the cluster may have the newer edits.
+async fn check_only_creates(client: &Client, applying: &Apply, path: &Path) -> Result<()> {
+    let harmless =
+        [Kind::CreateFleet, Kind::CreateAgent, Kind::AddFile, Kind::WaitFor, Kind::NotStated];
+    let plan = quiet_plan(client, &applying.manifest).await?;
+    let Some(step) = plan.iter().find(|it| !harmless.contains(&it.kind)) else { return Ok(()) };
+    let path = path.display();
+    Err(refusal(format!(
+        "{} differs from {path}: `fleet-cluster plan {path}` shows how, and `apply` makes the \
+         change",
+        step.name
+    )))
+}
+
+async fn store(global: &Global, client: &Client, id: &AgentId, secrets: Secrets) -> Result<()> {
+    let voters = secret::voters(global, client).await?;
+    for (name, value) in secrets {
+        let name = resource::secret(&id.fleet, &name.parse()?);
+        let request =
+            SetSecretRequest { name, value, request_id: request_id(), ..Default::default() };
+        call!(voters, SecretServiceClient::set_secret, request).await?;
+    }
+    Ok(())
+}
+
+/// Carries out `setup`.
+pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
+    let (id, _) = parse_agent(&args.bot)?;
+    let path = args.file.clone().unwrap_or_else(|| format!("{}.yaml", id.fleet).into());
+    ensure!(path != Path::new("-") && !path.is_dir(), "--file needs the name of a file");
+    let shown = path.display();
+    let mut applying = Apply::try_parse_from(["apply", &format!("--file={shown}")])?;
+    applying.follow.timeout = args.timeout;
+    interview::read_options(&mut args)?;
+
+    let client;
+    let secrets = if path.exists() && !args.replace {
+        let written = Written::read(&path, &id)?;
+        written.check_options(&args)?;
+        eprintln!("going on with {shown}; --replace asks all questions again");
+        client = cluster::connect(global, &args).await?;
+        check_only_creates(&client, &applying, &path).await?;
+        interview::missing_secrets(&args, &written, &stored_secrets(&client, &id).await?).await?
+    } else {
+        interview::check_complete(&args)?;
+        manifest::draft(&path)?;
+        client = cluster::connect(global, &args).await?;
+        let present = claim_fleet(&client, &args, &id).await?;
+        let runtime =
+            cluster::runtime(&client, args.runtime.as_deref(), present.as_deref()).await?;
+        let answers = interview::ask_all(&args, present.is_some()).await?;
+        // Somebody may have taken the name during the questions.
+        claim_fleet(&client, &args, &id).await?;
+        manifest::write(&path, &manifest::text(&id, &runtime, &answers)?, args.replace)?;
+        eprintln!("wrote {shown}, which has no secrets");
+        answers.secrets()
+    };
+    store(global, &client, &id, secrets).await?;
+    Box::pin(apply(global, applying)).await.inspect_err(|_| {
+        eprintln!("{shown} and the secrets are saved: mend the error, and repeat this command");
+    })?;
+    eprintln!("{id} is set up. To change it, edit {shown} and run `fleet-cluster apply {shown}`");
+    eprintln!("try it: fleet-cluster agent send {id} Hello");
+    Ok(ExitCode::SUCCESS)
+}
