@@ -51,7 +51,7 @@ fn source(name: &str) -> String {
 }
 
 /// Returns the folder of a tool, which is installed at its first use.
-fn installed(tool: &str) -> String {
+pub fn installed(tool: &str) -> String {
     let script = cluster_tests::checkout("scripts/lib/install-model-tool");
     let output = Command::new(script).arg(tool).output().unwrap();
     assert!(output.status.success(), "{output:?}");

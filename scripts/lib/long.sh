@@ -28,6 +28,8 @@ tests_part days '^days::'
 tests_part chats-nanobot '^customers::slow_nanobot' nanobot chat-servers
 tests_part chats-openclaw '^customers::slow_openclaw' openclaw
 tests_part chats-whatsapp '^customers::slow_whatsapp' openclaw
+tests_part guests-openclaw '^customers::slow_guests_of_openclaw' openclaw
+tests_part guests-nanobot '^customers::slow_guests' nanobot chat-servers
 tests_part soak '^customers::' last-release
 tests_part sick-leader '^sick_machines::.*of_the_leader$'
 tests_part sick-follower '^sick_machines::.*of_a_follower$'
@@ -42,6 +44,7 @@ tests_part benchmarks '^long::benchmarks::' etcd
 tests_part gateways '^long::(hosting|moving_in|resting_gateways)::|^page::.*gateway' openclaw browser
 tests_part page '^(long::)?(page|overview)::|chromium' browser monitors
 tests_part models '^(long::models|model_libraries)::' openclaw model-tools
+tests_part first-bot '^first_bot::' nanobot llama.cpp smollm2
 tests_part parity '^long::parity::' openclaw runtimes
 tests_part programs '^(long::programs|long::attachments|task_commands)::' openclaw runtimes
 tests_part clients '^clients::' nanobot
@@ -50,6 +53,8 @@ tests_part load '^(tasks|idle|long::many_agents|long::webhooks)::'
 tests_part clusters .
 part openclaw test_openclaw
 part openclaw-outages scripts/lib/openclaw/play outages
+part openclaw-guests scripts/lib/openclaw/play guests
+part openclaw-features test_openclaw_features
 part whatsapp-cuts scripts/lib/openclaw/play whatsapp-cuts 100
 
 part fuzz-streams scripts/fuzz webhook provider output
@@ -71,7 +76,7 @@ install_tool() {
     second-release) scripts/lib/build-release 61913fe ;;
     third-release) scripts/lib/build-release a9bab24 ;;
     backup-servers) install_backup_servers ;;
-    openclaw) install_openclaw "$openclaw_of_tests" ;;
+    openclaw) install_openclaw "$openclaw_of_tests" && "$openclaw_of_tests/tuning/build-cache" ;;
     nanobot) install_runtimes_of_tests nanobot ;;
     runtimes) install_runtimes_of_tests "${command_line_runtimes[@]}" ;;
     chat-servers) scripts/lib/install-chat-servers ;;
@@ -81,6 +86,7 @@ install_tool() {
       need prometheus prometheus --no-install-recommends
       need tmux tmux
       ;;
+    llama.cpp | smollm2) scripts/lib/install-model-tool "$1" ;;
     model-tools)
       install_litellm
       scripts/lib/install-model-tool libraries
@@ -102,6 +108,11 @@ run_slow_tests() {
   with_compilers cargo xtask build
   for tool in "${@:2}"; do install_tool "$tool"; done
   run_tests long --filterset "${filter_of[$1]}"
+}
+
+test_openclaw_features() {
+  need chromium chromium
+  scripts/lib/openclaw/play features
 }
 
 test_openclaw() {

@@ -52,7 +52,7 @@ const OURS: [&str; 10] = [
 
 /// The tests of a check: all tests without a cluster, and the cluster tests that compare
 /// transcripts with the manual.
-const TESTS_OF_A_CHECK: &str = "not package(cluster-tests) | test(/^tutorial::/) \
+const TESTS_OF_A_CHECK: &str = "not package(cluster-tests) \
     | test(the_manual_shows_how_a_manifest_changes_agents) \
     | test(two_of_three_voters_are_lost_and_the_third_continues) \
     | test(a_new_machine_continues_from_a_backup_and_the_worker_comes_back)";

@@ -1,0 +1,89 @@
+//! The command `setup` and the tutorial, with real nanobots.
+//!
+//! The hosts have no route outwards, and call only the stand-ins of `agents/first-bot.mjs`.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test may")]
+
+mod setup;
+mod terminal;
+mod tutorial;
+
+use std::{fs, os::unix::fs::symlink, process::Child};
+
+use cluster_tests::{Cluster, checkout, nanobots, until};
+
+use self::terminal::Terminal;
+
+const STAND_INS: &str = "http://10.87.0.254:8086";
+const KEY: &str = "sk-key-of-the-test";
+const TOKEN: &str = "1000:token-of-the-test";
+
+/// A process that ends with the test.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Machines without a cluster, and the stand-ins.
+struct Machines {
+    _stand_ins: Process,
+    cluster: Cluster,
+    /// The settings that the package of nanobot would write.
+    settings: String,
+}
+
+impl Machines {
+    fn new(cluster: Cluster) -> Self {
+        let settings = nanobots::install(&cluster).unwrap();
+        // The test starts the daemons, and must leave the systemd of its own machine alone.
+        symlink("/bin/true", cluster.shared().join("systemctl")).unwrap();
+        let script = checkout("cluster-tests/agents/first-bot.mjs");
+        let args = [script.to_str().unwrap(), "10.87.0.254", "8086", KEY, TOKEN];
+        let stand_ins = Process(cluster.spawn_at_switch("node", &args));
+        let machines = Self { _stand_ins: stand_ins, cluster, settings };
+        machines.await_text("[]");
+        machines
+    }
+
+    fn install(&self, host: u32) {
+        self.cluster.configure(host, &self.settings);
+    }
+
+    /// Types a command into a root shell on a host.
+    fn run(&self, host: u32, command: &str) -> Terminal {
+        let mut shell = self.cluster.shell_command(host);
+        shell.env("FLEET_CLUSTER_TELEGRAM_SERVER", STAND_INS);
+        let shared = self.cluster.shared();
+        let prelude = format!("hostname n{host}; PATH={}:$PATH", shared.display());
+        Terminal::open(shell, &format!("{prelude}; {command}"))
+    }
+
+    /// Plays systemd for a command that makes its host a node.
+    fn start_daemon(&mut self, host: u32, terminal: &mut Terminal) {
+        terminal.expect("start the daemon with|starting the daemon");
+        self.cluster.start(host);
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.cluster.folder(1, file)).unwrap()
+    }
+
+    fn get(&self, path: &str) -> String {
+        let mut curl = self.cluster.command_at_switch("curl");
+        curl.args(["--silent", "--noproxy", "*", &format!("{STAND_INS}/{path}")]);
+        String::from_utf8(curl.output().unwrap().stdout).unwrap()
+    }
+
+    /// Writes to the bot in Telegram.
+    fn write(&self, from: u32, text: &str) {
+        self.get(&format!("write?from={from}&text={}", text.replace(' ', "+")));
+    }
+
+    /// Waits until the bot has sent a text in Telegram, like `CHAT: TEXT`.
+    fn await_text(&self, text: &str) {
+        until(120, text, || self.get("texts").contains(text).then_some(()));
+    }
+}
