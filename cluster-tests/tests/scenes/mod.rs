@@ -115,7 +115,7 @@ fn the_upgrade_guide_lists_exactly_the_corrections_of_the_scenes() {
         .flat_map(|file| steps::parse(&fs::read_to_string(file).unwrap()))
         .filter_map(|step| Some(step.correction?.name))
         .collect();
-    let guide: String = read_checkout("docs/guides/upgrade.md");
+    let guide: String = read_checkout("docs/reference/upgrade-notes.md");
     let section = guide.split("\n#").find(|it| it.starts_with("## Corrections for programs"));
     let rows = section.unwrap().lines().filter_map(|line| line.strip_prefix("| "));
     let listed: BTreeSet<String> =
