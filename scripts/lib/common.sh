@@ -42,7 +42,7 @@ need() {
   apt install -y "$@" "$package"
 }
 
-# Installs the compilers, and compiles RocksDB once for all profiles.
+# Installs the compilers, and compiles RocksDB once for all profiles and checkouts.
 #
 # Clang compiles RocksDB in two thirds of the time that GCC takes, and brings libclang for its bindings.
 # Cargo reads the place of the library from .cargo/built.toml, also when somebody calls cargo by hand.
@@ -75,8 +75,10 @@ build_programs() {
   [ -z "${FLEET_BIN_DIR:-}" ] || die "FLEET_BIN_DIR is $FLEET_BIN_DIR, which has no fleet-cluster: correct or unset it"
   need_build_tools
   say "building fleet-cluster"
+  local features=()
+  [ "$profile" != quick ] || features=(--no-default-features --features fleet-cluster/server)
   cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
-    -p fleet-init -p fleet-process -p fleet-runner
+    -p fleet-init -p fleet-process -p fleet-runner "${features[@]}"
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 
@@ -104,8 +106,10 @@ complete_openclaw() {
 # `tuning/build-cache` completes the files on each node.
 install_tuning() {
   local file place
-  for file in "$root"/packaging/runtimes/openclaw/tuning/*; do
+  for file in "$root"/packaging/runtimes/openclaw/{tuning,plugin}/*; do
     place=$1/tuning/${file##*/}
+    [[ ${file%/*} = */tuning ]] ||
+      place=$1/node_modules/openclaw/dist/extensions/fleet-guests/${file##*/}
     cmp -s "$file" "$place" || { install -D -m 755 "$file" "$place.new" && mv -T "$place.new" "$place"; }
   done
   place=$1/tuning/fitting
