@@ -165,20 +165,23 @@ fn gateways_get_small_blocks_and_the_requests_of_their_rest() {
         (spec["ports"].as_u64().unwrap(), mib("memoryBytes"), mib("restingMemoryBytes"))
     };
     assert_eq!(create("f/a", &[]).code, 0);
-    assert_eq!(facts("f/a"), (16, 800, 220));
+    assert_eq!(facts("f/a"), (16, 600, 220));
     for (idle, resting) in [("sleep", 100), ("stay", 0), ("default", 220)] {
         cluster.ok(&["agent", "update", "f/a", "--idle", idle, "--no-wait"]);
-        assert_eq!(facts("f/a"), (16, 800, resting), "{idle}");
+        assert_eq!(facts("f/a"), (16, 600, resting), "{idle}");
     }
 
     // An agent of an earlier release has these values, and a manifest without them changes nothing.
     assert_eq!(create("f/old", &["--ports", "128", "--request-memory", "800M"]).code, 0);
     assert_eq!(facts("f/old"), (128, 800, 0));
     let manifest = cluster.shared().join("old.yaml");
-    fs::write(&manifest, "fleets: {f: {agents: {old: {runtime: openclaw}}}}").unwrap();
+    let dozer = "--request-memory 800M --request-resting-memory 220M --request-cpus 0.025";
+    assert_eq!(create("f/dozer", &Vec::from_iter(dozer.split(' '))).code, 0);
+    let text = "fleets: {f: {agents: {old: {runtime: openclaw}, dozer: {runtime: openclaw}}}}";
+    fs::write(&manifest, text).unwrap();
     cluster.ok(&["plan", "-f", manifest.to_str().unwrap()]);
     cluster.ok(&["agent", "update", "f/old", "--idle", "doze", "--no-wait"]);
-    assert_eq!(facts("f/old"), (128, 800, 220));
+    assert_eq!(facts("f/old"), (128, 600, 220));
     cluster.ok(&["agent", "update", "f/old", "--request-memory", "2G", "--no-wait"]);
     assert_eq!(facts("f/old"), (128, 2_048, 0));
     let said = cluster.cli(&["agent", "update", "f/old", "--request-resting-memory", "3G"]);

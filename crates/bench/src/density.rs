@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Swap for each gateway, in MiB. Linux writes unchanged pages again once swap is half full.
-const SWAP_MIB: u32 = 2_560;
+const SWAP_MIB: u32 = 1_920;
 
 /// Room that the swap leaves on its disk, in MiB.
 const DISK_RESERVE_MIB: u32 = 8_192;

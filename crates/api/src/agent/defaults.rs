@@ -90,8 +90,8 @@ impl Api {
 
     /// Completes the new specification of an agent that has the specification `present`.
     ///
-    /// The agent keeps its ports. It also keeps requests that are its runtime's defaults from before
-    /// agents could rest, and gets the new defaults when its owner changes `idle`.
+    /// The agent keeps its ports. It also keeps requests that are its runtime's defaults in an
+    /// earlier release, and gets the new defaults when its owner changes `idle`.
     pub(crate) fn continue_spec(
         &self,
         new: &mut v1::AgentSpec,
@@ -102,25 +102,39 @@ impl Api {
             new.ports = present.ports.into();
         }
         let Some(runtime) = self.runtimes.get(&present.runtime) else { return };
-        let has_defaults = |mode| {
-            requests(Resources::default(), &fleet.wants, runtime, mode) == present.wants.requests
-        };
+        let mut updated = present.wants.requests;
+        let is_earlier = runtime.earlier_request_bytes > 0
+            && updated.memory_bytes == runtime.earlier_request_bytes
+            && fleet.wants.requests.memory_bytes == 0;
+        if is_earlier {
+            updated.memory_bytes = runtime.requests.memory_bytes;
+        }
+        let mode = mode_of(runtime, present);
+        let has_defaults =
+            |mode| requests(Resources::default(), &fleet.wants, runtime, mode) == updated;
         let present_requests = resources(present.wants.requests);
         if new.idle() != idle(present.idle) {
-            if has_defaults(mode_of(runtime, present)) || has_defaults(IdleMode::Stay) {
+            if has_defaults(mode) || has_defaults(IdleMode::Stay) {
                 new.requests.take_if(|stated| *stated == present_requests);
             }
             return;
         }
         let states_memory = |it: v1::Resources| it.memory_bytes > 0 || it.resting_memory_bytes > 0;
         let whole_bytes = runtime.requests.memory_bytes;
-        let is_whole = (present_requests.memory_bytes, present_requests.resting_memory_bytes)
-            == (whole_bytes, 0);
-        if is_whole
+        let is_whole = (updated.memory_bytes, updated.resting_memory_bytes) == (whole_bytes, 0);
+        let rests_as_earlier = is_earlier
+            && updated.resting_memory_bytes == runtime.requests_for(mode).resting_memory_bytes;
+        if (is_whole || rests_as_earlier)
             && !new.requests.is_some_and(states_memory)
             && !states_memory(resources(fleet.wants.requests))
         {
-            new.requests.get_or_insert_default().memory_bytes = whole_bytes;
+            let kept = new.requests.get_or_insert_default();
+            kept.memory_bytes = present_requests.memory_bytes;
+            kept.resting_memory_bytes = present_requests.resting_memory_bytes;
+            // Beside stated memory, the agent would get the processor time of one that never rests.
+            if kept.cpu_millis == 0 && has_defaults(mode) {
+                kept.cpu_millis = present_requests.cpu_millis;
+            }
         }
     }
 }
