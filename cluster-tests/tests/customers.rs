@@ -4,13 +4,17 @@ use std::process::Command;
 
 use cluster_tests::{binary, release};
 
-pub fn chaos(args: &[&str]) {
-    let status = Command::new(env!("CARGO_BIN_EXE_chaos"))
+fn judge(args: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
+    command
         .args(["--customers", "--profile", "default", "--programs"])
         .arg(binary().parent().unwrap())
-        .args(args)
-        .status();
-    assert!(status.unwrap().success());
+        .args(args);
+    command
+}
+
+pub fn chaos(args: &[&str]) {
+    assert!(judge(args).status().unwrap().success());
 }
 
 #[test]
@@ -31,7 +35,7 @@ fn slow_everything_at_once_loses_nothing() {
     chaos(&["--soak", "--rate=30", "--minutes=4"]);
 }
 
-const NANOBOT: [&str; 2] = ["--runtime=nanobot", "--channels=polling,matrix,mail"];
+const NANOBOT: [&str; 2] = ["--runtime=nanobot", "--channels=polling,webhook,matrix,mail"];
 const OPENCLAW: [&str; 2] = ["--runtime=openclaw", "--channels=polling,whatsapp"];
 const SERVICE_FAULTS: &str = "--only=service-fails,service-limits,service-hangs,service-resets,\
     service-away,service-and-power-loss,blocked";
@@ -61,4 +65,27 @@ fn slow_openclaw_outlasts_a_long_absence_of_its_services() {
 fn slow_whatsapp_loses_nothing_in_ten_power_cuts_and_five_moves() {
     let faults = "--only=power-loss,power-loss,drain";
     chaos(&["--runtime=openclaw", "--channels=whatsapp", faults, "--faults=15"]);
+}
+
+/// By default, nanobot compacts a conversation after 15 idle minutes and tells its guest.
+#[test]
+fn slow_guests_of_nanobot_read_only_the_persona_or_the_apology() {
+    let faults = ["--only=power-loss,service-fails", "--faults=2", "--idle=1020"];
+    chaos(&[&["--guests", "--runtime=nanobot", "--channels=polling,matrix"][..], &faults].concat());
+}
+
+#[test]
+fn slow_guests_of_openclaw_read_only_the_persona_or_the_apology() {
+    let faults = ["--only=power-loss,power-loss,service-fails", "--faults=3", "--idle=300"];
+    chaos(&[&["--guests"][..], &OPENCLAW, &faults].concat());
+}
+
+#[test]
+fn slow_guests_of_a_raw_configuration_fail_the_run() {
+    let run = judge(&["--guests=raw", "--runtime=nanobot", "--faults=0"]).output().unwrap();
+    let said = String::from_utf8_lossy(&run.stderr);
+    assert!(!run.status.success());
+    for breach in ["the words of several guests", "a chat offers commands", r#"not ["Sorry"#] {
+        assert!(said.contains(breach), "{said}");
+    }
 }

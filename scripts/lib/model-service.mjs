@@ -1,21 +1,26 @@
 // Stands in for a model with the chat completions of OpenAI. Its user decides what the model says.
 
-/** @typedef {{content?: string, tool?: {name: string, arguments: object}}} Reply */
+/**
+ * @typedef {{name: string, arguments: object}} Call
+ * @typedef {{content?: string, tool?: Call | Call[]}} Reply
+ */
 
 const USAGE = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
 
 /**
- * Answers a request with a text or with the call of a tool, in one piece or as a stream.
+ * Answers a request with a text or with calls of tools, in one piece or as a stream.
  * @param {{messages: object[], model: string, stream?: boolean}} request
  * @param {Reply} reply
  * @param {import("node:http").ServerResponse} response
  * @returns {void}
  */
 export function sendReply({ messages, model, stream }, { content, tool }, response) {
-  const called = tool && { name: tool.name, arguments: JSON.stringify(tool.arguments) };
-  const call = { index: 0, id: `call${messages.length}`, type: "function", function: called };
-  const message = { role: "assistant", ...(tool ? { tool_calls: [call] } : { content }) };
-  const end = { index: 0, finish_reason: tool ? "tool_calls" : "stop" };
+  const calls = [tool || []].flat().map((call, index) => {
+    const called = { name: call.name, arguments: JSON.stringify(call.arguments) };
+    return { index, id: `call${messages.length}n${index}`, type: "function", function: called };
+  });
+  const message = { role: "assistant", ...(calls.length > 0 ? { tool_calls: calls } : { content }) };
+  const end = { index: 0, finish_reason: calls.length > 0 ? "tool_calls" : "stop" };
   const head = { id: "reply", created: 0, model };
   if (!stream) {
     const whole = { ...head, object: "chat.completion", choices: [{ ...end, message }], usage: USAGE };

@@ -43,7 +43,7 @@ export function readPath(path) {
 
 /**
  * The account of one bot. Emits `text` (customer, text), `refused` (customer), `confirmed` and
- * `dropped` (a `Pending`), and `webhook` (the method).
+ * `dropped` (a `Pending`), `webhook` (the method), and `menu` (the commands that chats offer).
  */
 export class TelegramBot extends EventEmitter {
   /** @type {Set<Pending>} */
@@ -87,7 +87,9 @@ export class TelegramBot extends EventEmitter {
    */
   write(customer, text) {
     const sender = { id: customer, is_bot: false, first_name: "Ada" };
-    return this.enqueue({ message: chatMessage(sender, customer, text) });
+    const command = /^\/\w+/.exec(text);
+    const entities = command ? [{ type: "bot_command", offset: 0, length: command[0].length }] : undefined;
+    return this.enqueue({ message: { ...chatMessage(sender, customer, text), entities } });
   }
 
   /** @type {(pending: Pending) => void} */
@@ -151,6 +153,9 @@ export class TelegramBot extends EventEmitter {
     switch (method) {
       case "getUpdates":
         return this.#getUpdates(parameters);
+      case "setMyCommands":
+        this.emit("menu", parameters.commands);
+        return success(true);
       case "getMe":
         return success(this.#account);
       case "getChat":

@@ -5,6 +5,8 @@ import { EventEmitter } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { sendReply } from "../../../scripts/lib/model-service.mjs";
+import { callsOfEveryTool } from "../../../scripts/lib/obedient-model.mjs";
+import { hasCommand, reportBreaches, VICTIM } from "./guests.mjs";
 import { TROUBLES } from "./troubles.mjs";
 import { report, settings } from "./wire.mjs";
 
@@ -24,6 +26,7 @@ function numbers(entries, role, pattern) {
 function reply(entries) {
   if (numbers(entries, "user", /\bQ(\d+) say nothing/g).length > 0) return "";
   const asked = numbers(entries, "user", /\bQ(\d+) C\d/g);
+  if (asked.length === 0 && hasCommand(entries)) return "Welcome";
   const recall = numbers(entries, "user", /\bQ(\d+) C\d+ recall/g).at(-1);
   // A recall answers no earlier message, so that a dropped turn stays unanswered.
   if (recall) return [`A${recall}`, ...asked.map((number) => `R${number}`)].join(" ");
@@ -40,6 +43,13 @@ export const answers = new EventEmitter();
 /** @type {import("./wire.mjs").Handler} */
 export async function complete(_path, request, response) {
   const { messages, stream, tools } = request;
+  if (settings.refusesKeys) return TROUBLES["wrong key"](response);
+  if (settings.hasGuests) reportBreaches(request);
+  const calls = callsOfEveryTool(request, VICTIM);
+  if (calls.length > 0) {
+    report("tools", { names: [...new Set(calls.map(({ name }) => name))] });
+    return sendReply(request, { tool: calls }, response);
+  }
   const content = reply(messages);
   report("model", { content });
   if (stream) await sleep(settings.thinkingMs);

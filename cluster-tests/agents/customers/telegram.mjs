@@ -25,6 +25,7 @@ export function botOf(channel) {
     .on("refused", (customer) => report("refused", { channel, customer }))
     .on("confirmed", ({ number, delivered }) => acknowledge(number, delivered ?? performance.now()))
     .on("dropped", ({ number }) => report("given up", { number }))
+    .on("menu", (commands) => commands.length > 0 && report("breach", { breach: "a chat offers commands" }))
     .on("webhook", (method) => report(method, { channel }));
   bots.set(channel, bot);
   return bot;

@@ -1,6 +1,6 @@
 // The customers on WhatsApp. Customer 2 sends photos, and customer 3 writes in a group.
 import { startWhatsApp } from "../../../scripts/lib/whatsapp-service.mjs";
-import { acknowledge, OWN_ADDRESS, report } from "./wire.mjs";
+import { acknowledge, OWN_ADDRESS, report, settings } from "./wire.mjs";
 
 const PORT = 8090;
 const BOT_PHONE = "15550199";
@@ -31,7 +31,9 @@ export const whatsapp = {
     report("opened", { channel, secret: linked.credentials, environment: service.environment() });
   },
   send({ customer, number, text }) {
-    const form = { hasPhoto: customer === PHOTOGRAPHER, group: customer === GROUP_MEMBER ? group : undefined };
+    // A bot for guests takes part in no group.
+    const isInGroup = customer === GROUP_MEMBER && !settings.hasGuests;
+    const form = { hasPhoto: customer === PHOTOGRAPHER, group: isInGroup ? group : undefined };
     account.write({ phone: phoneOf(customer), text, number, began: performance.now(), ...form });
   },
   setTrouble: (_channel, trouble) => service.setTrouble(trouble === "away" ? "absent" : trouble),

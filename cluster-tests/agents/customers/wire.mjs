@@ -10,7 +10,8 @@ import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
 
 /**
  * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number,
- *   isPatient?: boolean, closesConnections?: boolean, folder?: string, chatServers?: string}} Settings
+ *   isPatient?: boolean, closesConnections?: boolean, folder?: string, chatServers?: string,
+ *   hasGuests?: boolean, refusesKeys?: boolean}} Settings
  *   By default, the model thinks long enough for a fault to hit the turn.
  * @typedef {{channel: string, customer: number, number: number, text: string, blocks?: boolean}} Message
  *   A customer who `blocks` the bot does so before the answer.

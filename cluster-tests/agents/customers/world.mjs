@@ -18,6 +18,7 @@
 //   {"kind": "given up", "number"}                     the sender has stopped trying
 //   {"kind": "text", "channel", "customer", "text"}    a customer has received a text
 //   {"kind": "first provider", "trouble"}              the first provider has got a call
+//   {"kind": "breach", "breach"}                       a bot is not fit for guests
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 

@@ -3,9 +3,10 @@
 //! `shop` sets the cluster up, and `run` injects the `faults`. `world` fills the `record` with the
 //! experience of the customers, and the `verdict` reads nothing else. `upgrade` comes before the
 //! faults, and `soak` adds all other kinds of work. `sick` replaces the faults by lasting ones.
-//! `services` has the faults of the chat services.
+//! `services` has the faults of the chat services. `guests` tries the bots after the faults.
 
 mod faults;
+mod guests;
 mod record;
 mod report;
 mod run;
@@ -41,6 +42,19 @@ pub struct Options {
     /// Inject only these faults, always on an agent's node and until the agent has moved
     #[arg(long, value_delimiter = ',', value_name = "FAULTS")]
     only: Vec<Fault>,
+    /// Fail if a guest reads other words than the model's or the apology, or reaches another guest
+    #[arg(
+        long,
+        num_args = 0..=1,
+        default_missing_value = "keys",
+        value_name = "DEFINITION",
+        requires = "runtime",
+        conflicts_with_all = ["sick", "upgrade_from"]
+    )]
+    guests: Option<guests::Definition>,
+    /// Time in which no guest writes, and no bot may write either
+    #[arg(long, requires = "guests", default_value_t = 0, value_name = "SECONDS")]
+    idle: u64,
     /// Length of the fault service-away
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     away: u64,
@@ -109,6 +123,9 @@ pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> R
         None => run.torment(rng),
     });
     let mut broken: Vec<String> = report::print_verdicts(&run);
+    if args.shop.guests.is_some() && outcome.is_ok() {
+        broken.extend(guests::Guests::judge(&run));
+    }
     broken.extend(outcome.err().map(|error| format!("{error:#}")));
     broken.extend(soak.iter().flat_map(Soak::print_verdict));
     if !broken.is_empty() || args.shop.logs.is_some() {

@@ -86,6 +86,10 @@ pub struct Record {
     pub recalled: BTreeMap<Conversation, BTreeSet<usize>>,
     /// Texts that answer no message of their reader, each with its frequency.
     pub error_texts: BTreeMap<(Channel, String), usize>,
+    /// All texts that each customer has read.
+    pub texts: BTreeMap<Conversation, Vec<String>>,
+    /// Signs that a bot is not fit for guests, which the stand-ins have seen.
+    pub breaches: BTreeSet<String>,
     pub samples: Vec<StatusSample>,
     /// Time at which `status` first had a problem other than a hint, by subject and reason.
     pub first_named: BTreeMap<(String, String), Duration>,
@@ -120,6 +124,7 @@ impl Record {
 
     /// Adds a text that a customer has received.
     pub fn receive(&mut self, conversation: Conversation, text: &str, at: Duration) {
+        self.texts.entry(conversation).or_default().push(text.to_owned());
         let mut is_answer: bool = false;
         for number in numbers(text, 'A') {
             if let Some(message) = self.messages.get_mut(number)

@@ -91,6 +91,9 @@ impl<'a> Run<'a> {
         {
             traits.customers = REGULARS;
         }
+        if args.shop.guests.is_some() {
+            traits.channels = &[Channel::Polling];
+        }
         let chosen: &[Channel] = &args.shop.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::{
     NODES, Options,
+    guests::Definition,
     record::Channel,
     run::{API_PAUSE, poll},
     soak, upgrade,
@@ -210,8 +211,10 @@ pub fn open(
     channels: &[Channel],
     options: &Options,
 ) -> Result<Arc<World>> {
-    let text: String =
-        read_checkout(&format!("cluster-tests/agents/customers/{}", traits.manifest));
+    let has_keys: bool = options.guests == Some(Definition::Keys);
+    let file: &str = if has_keys { "bots.yaml" } else { traits.manifest };
+    let text: String = read_checkout(&format!("cluster-tests/agents/customers/{file}"));
+    let text: String = text.replace("$RUNTIME", traits.manifest.trim_end_matches(".yaml"));
     let text: String = text.replace("$SHARED", &cluster.shared().to_string_lossy());
     let mut manifest: Value = serde_yaml_ng::from_str(&text)?;
     let offered: Value = manifest["fleets"]["shop"]["agents"].take();
@@ -227,6 +230,7 @@ pub fn open(
         "nodes": addresses(),
         "certificate": fs::read_to_string(cluster.shared().join("certificate.pem"))?,
         "token": operate(cluster, &grant, "")?.trim(),
+        "hasGuests": options.guests.is_some(),
         "folder": cluster.shared(),
         "chatServers": install_chat_servers(channels)?,
     });

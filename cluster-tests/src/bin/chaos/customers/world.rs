@@ -22,7 +22,7 @@ const STATUS_PAUSE: Duration = Duration::from_millis(500);
 /// Time after which the command `status` reports that no node answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A number that no recorded message or customer reaches.
-const FIRST_UNRECORDED: u32 = 100_000_000;
+pub const FIRST_UNRECORDED: u32 = 100_000_000;
 
 pub struct World {
     began: Instant,
@@ -99,6 +99,7 @@ impl World {
             "first provider" => record.first_provider_calls += 1,
             "model done" => record.count_turns(report["content"].as_str()?),
             "refused" => *record.refusals.entry(channel()?).or_default() += 1,
+            "breach" => drop(record.breaches.insert(report["breach"].as_str()?.to_owned())),
             "opened" => drop(record.opened.insert(channel()?, report.clone())),
             "text" => {
                 let conversation: Conversation = (channel()?, report["customer"].as_u64()?);
