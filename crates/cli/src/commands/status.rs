@@ -173,8 +173,12 @@ fn spelled(reason: &str) -> String {
 /// Returns whether the command ignores all problems.
 fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     let ignored: BTreeSet<String> = args.ignore.iter().map(|reason| spelled(reason)).collect();
-    let overlooked =
-        |problem: &Problem| ignored.contains(&problem.reason) || (is_hint(problem) && !args.strict);
+    // An upgrade must change no exit status, and existing agents can get the hint about guests.
+    let overlooked = |problem: &Problem| {
+        ignored.contains(&problem.reason)
+            || (is_hint(problem) && !args.strict)
+            || problem.reason == "GUESTS_NOT_SEPARATED"
+    };
     problems.iter().all(overlooked)
 }
 
@@ -288,6 +292,7 @@ mod tests {
         let hint = [problem("NODE_DEGRADED", "")];
         assert!(is_healthy(&hint, &args("", false)) && !is_healthy(&hint, &args("", true)));
         assert!(is_healthy(&hint, &args("node-degraded", true)));
+        assert!(is_healthy(&[problem("GUESTS_NOT_SEPARATED", "")], &args("", true)));
         let both = [problem("NODE_DEGRADED", ""), problem("NODE_HELD", "")];
         assert!(!is_healthy(&both, &args("", false)));
         assert!(is_healthy(&both, &args("NODE_HELD", false)));
