@@ -74,7 +74,7 @@ fn sleeper(number: usize) -> CreateAgentRequest {
 
 /// Waits until all agents of a fleet are ready and have a copy.
 async fn await_fleet(cluster: &Cluster, api: &Channel, fleet: &str, agents: usize) -> Result<()> {
-    // The disks tell of a copy seconds before the leader, and their answers cost the daemons nothing.
+    // The disks tell of a copy seconds before the leader, and cost the daemons nothing.
     for number in 0..agents {
         for label in ["home", "copy"] {
             let path = format!("fleets/.homes/{fleet}/a{number}/{label}.json");

@@ -1,6 +1,6 @@
 //! Finds out without a round that a running agent has not changed its HOME.
 //!
-//! Guarantee: [`Index::verify`] compares the same paths as the first pass of a round, so a copy that
+//! Guarantee: [`Index::verify`] compares the same paths as a round's first pass, so a copy that
 //! passes is as current as after a round. A file that is mapped for writing never passes, because
 //! only its content shows a change.
 

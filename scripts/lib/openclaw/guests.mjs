@@ -56,7 +56,9 @@ class Bot extends Gateway {
   }
 
   /** @type {(config: any) => object} */
-  adjust({ channels: { telegram }, session, tools, ...base }) {
+  adjust({ channels: { telegram }, ...base }) {
+    delete base.session;
+    delete base.tools;
     const channels = {
       telegram: { ...people, token: telegram.botToken, server: telegram.apiRoot }, whatsapp: people,
     };

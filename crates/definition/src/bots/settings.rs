@@ -13,7 +13,7 @@ use crate::{
     config_merge, definition::Definition, directives, template::Variables, tuning::Tuning,
 };
 
-/// What a runtime makes of one bot.
+/// The settings that a runtime gives one bot.
 pub struct BotSettings<'a> {
     pub(super) definition: &'a Definition,
     pub(super) table: &'a BotTable,

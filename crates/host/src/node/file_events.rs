@@ -1,7 +1,7 @@
 //! Wakes a task when a file or a folder changes, so that the task need not poll a quiet file.
 //!
-//! Each watch ends with its first event, so a flood of writes costs one event. All watches share one
-//! queue of inotify. A task that gets no watch has to poll.
+//! Each watch ends with its first event, so a flood of writes costs one event. All watches share
+//! one queue of inotify. A task that gets no watch has to poll.
 
 use std::{
     collections::HashMap,

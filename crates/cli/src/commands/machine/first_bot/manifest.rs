@@ -21,7 +21,7 @@ const OUTPUT_TOKENS_MAX: u64 = 8_192;
 /// Shorter keys are placeholders for local servers, such as `ollama`, and may occur in any text.
 const REAL_SECRET_BYTES_MIN: usize = 12;
 
-/// Who may write to the bot.
+/// People who may write to the bot.
 pub enum Audience {
     /// The person with this Telegram id.
     Me(u64),

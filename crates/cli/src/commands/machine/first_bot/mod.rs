@@ -83,7 +83,7 @@ pub struct Setup {
     /// File with the bot's token from Telegram; - for standard input
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Who may write to the bot: everyone, me, or your numeric Telegram id
+    /// People who may write to the bot: everyone, me, or your numeric Telegram id
     ///
     /// With `me`, the command prints a link, and learns your id when you open the link.
     #[arg(long, value_name = "WHO")]
