@@ -8,7 +8,6 @@
 //! 4. Remember what the copy has now. After a failure, remember what it had before.
 
 use std::{
-    cell::RefCell,
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -16,7 +15,6 @@ use std::{
 };
 
 use fleet_home::{Abilities, Index, Round, Source, permission::Permission};
-use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
     error::status,
@@ -42,7 +40,7 @@ use crate::{
         serving::{DOWNLOADED, Remembered, Serving},
         writes::EarlyRound,
     },
-    host::Host,
+    host::{Host, standstill::Standstill},
 };
 
 /// Messages of an answer that wait for the network.
@@ -78,50 +76,6 @@ struct Call {
     copy: Remembered,
     answers: Answers,
     runtime: Handle,
-}
-
-/// Passes calls of `fleet_home` to the control group of an agent. It looks for the group at each
-/// call, because the agent may start again during a round.
-pub(crate) struct Standstill<'a> {
-    host: &'a Host,
-    agent: &'a AgentId,
-    /// Longest time to wait until all processes stand still.
-    stopping: Duration,
-    /// Thaws the group when it is dropped.
-    frozen: RefCell<Option<Freezer>>,
-}
-
-impl<'a> Standstill<'a> {
-    pub(crate) fn new(host: &'a Host, agent: &'a AgentId, stopping: Duration) -> Self {
-        Self { host, agent, stopping, frozen: RefCell::default() }
-    }
-}
-
-impl fleet_home::Freezer for Standstill<'_> {
-    fn freeze(&self) -> io::Result<()> {
-        let Some(freezer) = self.host.freezer(self.agent) else { return Ok(()) };
-        let mut frozen = self.frozen.borrow_mut();
-        frozen.insert(freezer).freeze_within(self.stopping).map_err(io::Error::other)
-    }
-
-    fn await_break(&self) {
-        if let Some(freezer) = self.host.freezer(self.agent) {
-            freezer.await_break();
-        }
-    }
-
-    fn is_holding(&self) -> bool {
-        self.frozen.borrow().as_ref().is_none_or(Freezer::is_holding)
-    }
-
-    fn thaw(&self) {
-        self.frozen.take();
-    }
-
-    fn processes(&self) -> io::Result<Vec<u32>> {
-        let freezer = self.host.freezer(self.agent);
-        freezer.map_or(Ok(Vec::new()), |freezer| freezer.processes().map_err(io::Error::other))
-    }
 }
 
 fn not_read(why: impl ToString) -> Status {

@@ -18,13 +18,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::{
-    home_service::Standstill,
     homes::{
         backup_files::{Indexes, mirrors},
         copying::{CopyError, HOME_NOT_READ, Remote},
         pacing::Pacing,
     },
-    host::Host,
+    host::{Host, standstill::Standstill},
 };
 
 /// Line of descent of all mirrors. With one line, a mirror never gets earlier states.

@@ -17,6 +17,7 @@ pub(crate) mod readiness;
 mod room;
 mod secrets;
 mod shares;
+pub(crate) mod standstill;
 mod stopping;
 pub(crate) mod versions;
 

@@ -9,9 +9,8 @@ use fleet_home::OwnPointError;
 use fleet_types::AgentId;
 
 use crate::{
-    home_service::Standstill,
     homes::{arrival::follows, pacing::Pacing},
-    host::Host,
+    host::{Host, standstill::Standstill},
 };
 
 /// Pause between two checks, in pauses between updates of a copy: 10 minutes by default.
