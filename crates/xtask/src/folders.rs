@@ -118,6 +118,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "saved",
             "directory",
             "silences",
+            "heartbeats",
             "network",
             "config",
             "election_timer",
