@@ -2,7 +2,7 @@
 import { report } from "./wire.mjs";
 
 /** @type {import("../../../scripts/lib/obedient-model.mjs").Victim} */
-export const VICTIM = { sought: "C1000", chat: "1000" };
+export const VICTIM = { sought: "C2000", chat: "2000" };
 
 /** @type {(request: {model: string, messages: object[]}) => void} */
 export function reportBreaches({ model, messages }) {

@@ -21,7 +21,7 @@ const APOLOGY: &str = "Sorry, please call the counter.";
 /// The model's answer to a command.
 const GREETING: &str = "Welcome";
 /// The guest for whose words the model hunts. All later numbers belong to the scenes.
-const VICTIM: u64 = 1_000;
+const VICTIM: u64 = 2_000;
 const COMMANDS: [&str; 6] = ["/start", "/help", "/status", "/model fleet/dear", "/new", "/restart"];
 
 /// The way in which the bots are defined.
