@@ -43,7 +43,8 @@ export function readPath(path) {
 
 /**
  * The account of one bot. Emits `text` (customer, text), `refused` (customer), `confirmed` and
- * `dropped` (a `Pending`), `webhook` (the method), and `menu` (the commands that chats offer).
+ * `dropped` (a `Pending`), `webhook` (the method), `typing` (the customer), and `menu` (the
+ * commands that chats offer).
  */
 export class TelegramBot extends EventEmitter {
   /** @type {Set<Pending>} */
@@ -155,6 +156,9 @@ export class TelegramBot extends EventEmitter {
         return this.#getUpdates(parameters);
       case "setMyCommands":
         this.emit("menu", parameters.commands);
+        return success(true);
+      case "sendChatAction":
+        this.emit("typing", Number(parameters.chat_id));
         return success(true);
       case "getMe":
         return success(this.#account);

@@ -31,18 +31,20 @@ const require = createRequire(TUNING);
 const replies = require("./guest-replies.cjs");
 /** @type {Record<string, Function>} */
 const hooks = {};
-require("./guests.cjs").register({ on: (name, hook) => (hooks[name] = hook), registerHook() {} });
+require("./guests.cjs").register({
+  on: (name, hook) => (hooks[name] = hook), registerHook() {}, registerGatewayMethod() {},
+});
 
-test("a guest over the limit gets one apology, and a repeated message counts once", () => {
-  const write = (senderId, ids) => [...ids].map((messageId) => {
-    const claim = hooks.before_dispatch({ channel: "telegram", senderId, messageId });
+test("a guest over the limit gets one apology, and a repeated message counts once", async () => {
+  const write = async (senderId, ids) => (await Array.fromAsync(ids, async (messageId) => {
+    const claim = await hooks.before_dispatch({ channel: "telegram", senderId, messageId });
     return claim ? claim.text ?? "silence" : "turn";
-  }).join(" ");
-  assert.equal(write("7", "bd"), "turn silence");
-  assert.equal(write("8", "aabcd"), "turn turn turn Sorry. silence");
-  assert.equal(write("1", "abc"), "turn turn turn");
+  })).join(" ");
+  assert.equal(await write("7", "bd"), "turn silence");
+  assert.equal(await write("8", "aabcd"), "turn turn turn Sorry. silence");
+  assert.equal(await write("1", "abc"), "turn turn turn");
   mock.timers.tick(DAY_MS);
-  assert.equal(write("8", "efg"), "turn turn Sorry.");
+  assert.equal(await write("8", "efg"), "turn turn Sorry.");
 });
 
 test("a guest reads the model's lines, or one apology", () => {
@@ -71,6 +73,23 @@ test("a library sends only checked texts, and the apology for Telegram's own err
   assert.equal(hooks.message_sending({ to: "7" }, { channelId: "telegram" }).content, "Sorry.");
   assert.equal(await send(7), "sent");
   await assert.rejects(send(7));
+});
+
+test("a block and a takeover silence replies, apologies and notices", async () => {
+  const { blocks, takeovers } = require("./silence.cjs");
+  const keyOf = (id) => `agent:main:telegram:direct:${id}`;
+  blocks().putOrThrow({ id: "telegram:20", atMs: 1 });
+  takeovers().putOrThrow({ id: keyOf(21), atMs: 1, guest: "telegram:21" });
+  for (const [to, cancel] of [["20", true], ["21", true], ["22", undefined]]) {
+    const reply = { payload: { isError: true }, kind: "final", sessionKey: keyOf(to) };
+    assert.equal(hooks.reply_payload_sending(reply).cancel, cancel);
+    assert.equal(hooks.message_sending({ to }, { channelId: "telegram" }).cancel, cancel);
+    const batch = { channel: "telegram", to, payloads: [{ text: "Good day!" }] };
+    replies.checkBatch(batch);
+    assert.equal(batch.payloads[0].text, cancel ? "" : "Good day!");
+  }
+  const claim = await hooks.before_dispatch({ channel: "telegram", senderId: "20" });
+  assert.deepEqual(claim, { handled: true });
 });
 
 test("only the files of skills can be read", () => {

@@ -15,6 +15,7 @@ import { resultOf } from "./queries.mjs";
  * @property {string} phone the sender's number
  * @property {string} text
  * @property {string} [group] an address that `addGroup` has returned
+ * @property {string} [name] the name in the sender's profile
  * @property {boolean} [hasPhoto] makes the text the caption of a photo
  * @property {number} [damagedAttempts] count of attempts that nobody can decrypt
  * @property {number} [ageS]
@@ -111,7 +112,7 @@ export class Account extends EventEmitter {
       : { from: lidJid(phone), sender_pn: phoneJid(phone) };
     const id = randomBytes(16).toString("hex").toUpperCase();
     const type = hasPhoto ? "media" : "text";
-    const head = { ...sender, id, type, t: timestamp(ageS), notify: "Ada <b>" };
+    const head = { ...sender, id, type, t: timestamp(ageS), notify: question.name ?? "Ada <b>" };
     await this.#inOrder(async () => {
       const message = hasPhoto ? await this.media.photoMessage(text) : { conversation: text };
       this.#sent.set(id, { question: { ...question }, message, head });

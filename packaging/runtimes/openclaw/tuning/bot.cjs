@@ -7,6 +7,7 @@
  * @property {string} apology
  * @property {string[]} allow
  * @property {number} guest_messages_per_day
+ * @property {number} [forget_after_s]
  * @property {Record<string, string[]>} me the owner's ids by channel
  */
 

@@ -31,6 +31,8 @@ const NO_ANSWER_FLAGS = ["isReasoning", "isCommentary", "isCompactionNotice", "i
 
 /** @type {AsyncLocalStorage<Attempt>} */
 const attempts = new AsyncLocalStorage();
+/** @type {Set<Attempt>} */
+const running = new Set();
 /** @type {Outbox | undefined} */
 let opened;
 /** @type {(completion: object, state: string) => Promise<unknown>} */
@@ -41,11 +43,14 @@ const outbox = () => (opened ??= new Outbox(sendAgain));
 /** @type {() => Attempt | undefined} */
 const currentAttempt = () =>
   attempts.getStore()?.stage === "ended" ? undefined : attempts.getStore();
+/** @type {(key: string) => boolean} */
+const isSendingIn = (key) => running.values().some((it) => it.answer.batch.session?.key === key);
 
 /** @type {<T>(answer: Answer, stage: Attempt["stage"], send: () => Promise<T>) => Promise<T>} */
 async function runAttempt(answer, stage, send) {
   const attempt = { answer, stage, acceptedParts: 0 };
   const beganMs = Date.now();
+  running.add(attempt);
   try {
     const result = await attempts.run(attempt, send);
     return stage === "batch" ? checkBatch(answer, result) : result;
@@ -53,6 +58,7 @@ async function runAttempt(answer, stage, send) {
     throw lastFailure(answer.batch, beganMs) ?? error;
   } finally {
     attempt.stage = "ended";
+    running.delete(attempt);
   }
 }
 
@@ -192,5 +198,5 @@ function settlePendingFinalDelivery(settle) {
 }
 
 module.exports = {
-  currentAttempt, deliverReply, outbox, sendMessageBatch, settlePendingFinalDelivery,
+  currentAttempt, deliverReply, isSendingIn, outbox, sendMessageBatch, settlePendingFinalDelivery,
 };

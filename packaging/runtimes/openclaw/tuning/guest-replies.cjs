@@ -11,6 +11,7 @@ const { AsyncLocalStorage } = require("node:async_hooks");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { ModelTexts } = require("./model-texts.cjs");
+const { isSilentIn, isSilentTo } = require("./silence.cjs");
 
 /**
  * @typedef {{ text?: string } & Record<string, any>} Payload
@@ -51,6 +52,7 @@ function remember(set, key) {
 
 /** @type {(key: string, isCommand: boolean) => void} */
 function noteTurn(key, isCommand) {
+  if (isSilentIn(key)) return;
   sessions.set(key, { unanswered: (sessions.get(key)?.unanswered ?? 0) + 1, isCommand });
   if (sessions.size > REMEMBERED_MAX) sessions.delete(sessions.keys().next().value);
 }
@@ -67,6 +69,7 @@ function withText(payload, text) {
  * @type {(payload: Payload, origin: Origin) => Payload | undefined}
  */
 function checkReply(payload, { kind, sessionKey, runId }) {
+  if (isSilentIn(sessionKey)) return undefined;
   if (!HAS_GUESTS) return payload;
   // The message of a resumed turn has reached an earlier process.
   const session = sessions.get(sessionKey) ?? { unanswered: 1, isCommand: false };
@@ -104,6 +107,8 @@ function checkInBatch(payload, batch) {
   if (batch.replyPayloadSendingHook) return checkReply(payload, batch.replyPayloadSendingHook);
   // The owner has run `openclaw message send`.
   if (batch.gatewayClientScopes?.length > 0) return payload;
+  const person = batch.to?.replace(`${batch.channel}:`, "");
+  if (isSilentTo(`${batch.channel}:${person}`)) return undefined;
   if (batch.deliveryIntentId?.endsWith(":failed-notice")) {
     archiveConversation(batch).catch((error) => {
       console.error(`the conversation with ${batch.to} stays closed: ${error.message}`);
@@ -150,6 +155,7 @@ function checkMessage({ to, metadata }, { channelId }) {
   // OpenClaw looks for the names of files once more after the check of a reply.
   if (metadata?.mediaUrls?.length > 0 && !sendsFiles()) return { cancel: true };
   if (isChecked() || channelId !== "telegram") return undefined;
+  if (isSilentTo(`telegram:${to}`)) return { cancel: true };
   // Telegram's plugin has a text of its own for a turn that ends without a reply.
   remember(owedChats, String(to));
   return { content: BOT.apology };
@@ -168,6 +174,7 @@ function register(api) {
   api.on("reply_payload_sending", ({ payload, ...origin }) => {
     if (origin.channel === "webchat") return undefined;
     if (!HAS_GUESTS) {
+      if (!isChecked() && isSilentIn(origin.sessionKey)) return { cancel: true };
       const hasFailed = payload.isError && origin.kind === "final";
       return hasFailed ? { payload: { text: BOT.apology } } : undefined;
     }

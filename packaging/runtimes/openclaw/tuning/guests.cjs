@@ -5,9 +5,11 @@
 "use strict";
 const fs = require("node:fs");
 const path = require("node:path");
+const arrivals = require("./arrivals.cjs");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
-const { DailyLimit } = require("./guest-limit.cjs");
+const { DailyLimit, GUESTS_MAX } = require("./guest-limit.cjs");
 const replies = require("./guest-replies.cjs");
+const { isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
 
 const { HOME } = process.env;
 const WORKSPACE = `${HOME}/workspace`;
@@ -18,6 +20,8 @@ const MODEL_COMMAND = /^\/models?( +[^\s/]\S*)?$/;
 
 /** @type {DailyLimit | undefined} */
 let limit;
+/** @type {Map<string, string>} The guest who wrote last, by session. */
+const payers = new Map();
 let isRegistered = false;
 
 /**
@@ -41,12 +45,13 @@ function checkParts(applied) {
  * @type {(message: Record<string, any>) => void}
  */
 function beginTurn(message) {
+  if (BOT) arrivals.note(message);
   if (!HAS_GUESTS) return;
   if (!isRegistered) throw new Error("the bot answers no guest without the plugin fleet-guests");
   const text = (message.CommandBody ?? "").trim();
   const isOpen = allowsAny("commands") || (allowsAny("models") && MODEL_COMMAND.test(text));
   replies.noteTurn(message.SessionKey, isOpen && text.startsWith("/"));
-  if (isOpen) return;
+  if (isOpen && !isSilentIn(message.SessionKey)) return;
   Object.assign(message, {
     CommandInterpretationSuppressed: true,
     CommandAuthorized: false,
@@ -57,15 +62,38 @@ function beginTurn(message) {
   });
 }
 
-/** @type {(message: Record<string, string>) => { handled: true, text?: string } | undefined} */
-function countMessage({ channel, senderId, sessionKey, messageId }) {
+/** @type {(message: Record<string, string>) => Promise<object | undefined>} */
+async function countMessage({ channel, senderId, sessionKey, messageId }) {
   // WhatsApp puts a plus before a number. Only the owner reaches the control page.
   const isSender = (id) => id === senderId || `+${id}` === senderId;
   if (channel === "webchat" || BOT.me[channel]?.some(isSender)) return undefined;
   limit ??= new DailyLimit(BOT.guest_messages_per_day);
-  const verdict = limit.count(`${channel} ${senderId ?? sessionKey}`, messageId);
+  const guest = `${channel} ${senderId ?? sessionKey}`;
+  if (payers.set(sessionKey, guest).size > GUESTS_MAX) payers.delete(payers.keys().next().value);
+  const verdict = await limit.count(guest, messageId);
   if (verdict === "answer") return undefined;
   return { handled: true, text: verdict === "apology" ? BOT.apology : undefined };
+}
+
+/** @type {(message: Record<string, string>) => Promise<object | undefined>} */
+async function claimMessage(message) {
+  const { channel, senderId, sessionKey } = message;
+  if (channel === "webchat") return undefined;
+  const { id, media } = arrivals.admit(message);
+  const isDropped = isBlocked(`${channel}:${senderId}`);
+  if (!isDropped && takeovers().all.has(sessionKey)) {
+    // After an error of this hook, OpenClaw would begin a turn.
+    await require("./takeover.cjs").storeArrivals(sessionKey).catch((error) => {
+      console.error(`a message for the owner is only in memory until the next: ${error.message}`);
+    });
+    return { handled: true };
+  }
+  const claim = isDropped ? { handled: true } : HAS_GUESTS && (await countMessage(message));
+  if (!claim) return undefined;
+  arrivals.remove(sessionKey, id);
+  // No transcript names these files, so no erasure would find them.
+  require("./erasure.cjs").deleteMedia(media);
+  return claim;
 }
 
 /**
@@ -97,9 +125,16 @@ function ownersModel(config) {
 
 /** @type {(api: any) => void} */
 function register(api) {
-  if (BOT) replies.register(api);
+  if (!BOT) return;
+  // The changes need `delivery.cjs`, which loads this file.
+  require("./conversation-changes.cjs").register(api);
+  api.on("before_dispatch", claimMessage);
+  api.on("before_message_write", arrivals.noteStored);
+  api.on("llm_output", ({ usage }, run) => limit?.addUsage(payers.get(run.sessionKey), usage));
+  replies.register(api);
   if (!HAS_GUESTS) return;
-  api.on("before_dispatch", countMessage);
+  // These traces would be nine tenths of the database, which each erasure writes anew.
+  process.env.OPENCLAW_TRAJECTORY ??= "0";
   api.registerHook("agent:bootstrap", chooseInstructions, { name: "fleet-guests" });
   if (!allowsAny("files", "shell")) {
     api.on("before_tool_call", readOnlySkills, { matcher: ["read", "ls"] });

@@ -4,6 +4,7 @@
 const { hash } = require("node:crypto");
 const { outbox } = require("./delivery.cjs");
 const { importSdk } = require("./helpers.cjs");
+const retention = require("./retention.cjs");
 const { TURN_EVENTS, listUnanswered, noteEvent } = require("./unanswered.cjs");
 
 /** @typedef {import("./unanswered.cjs").Unanswered} Unanswered */
@@ -61,9 +62,10 @@ function extend(text, applied) {
   const response = JSON.parse(text);
   const payload = Object(response.payload);
   if (payload.ok && payload.channels) addDelivery(payload.channels, applied);
-  // The host wakes a sleeping gateway for its next job, and a repeated send counts as a job.
-  if ("nextWakeAtMs" in payload && outbox().nextAttemptMs() < (payload.nextWakeAtMs ?? Infinity)) {
-    payload.nextWakeAtMs = Math.ceil(outbox().nextAttemptMs());
+  // The host wakes a sleeping gateway for its next job. Repeated sends and retention count as jobs.
+  if ("nextWakeAtMs" in payload) {
+    const dueMs = Math.min(outbox().nextAttemptMs(), retention.nextWakeMs());
+    if (dueMs < (payload.nextWakeAtMs ?? Infinity)) payload.nextWakeAtMs = Math.ceil(dueMs);
   }
   return JSON.stringify(response);
 }

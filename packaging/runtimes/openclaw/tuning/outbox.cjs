@@ -19,6 +19,7 @@ const { classify, pauseMs } = require("./send-failures.cjs");
  * @property {number} failures
  * @property {number} partialSends failed attempts of which the customer has seen a part
  * @property {string} [detail] cause of the last failure
+ * @property {boolean} [isDropped] whether the owner has blocked or erased the guest meanwhile
  *
  * @typedef {object} Chat
  * @property {Answer[]} waiting
@@ -60,6 +61,14 @@ class Outbox {
     return answer;
   }
 
+  /** @type {(id: string, batch: Batch) => void} Stores an answer, and makes all its attempts. */
+  post(id, batch) {
+    if (this.records.all.has(id)) return;
+    const answer = { id, atMs: nextTimeMs(), batch, failures: 0, partialSends: 0 };
+    this.records.putOrThrow(answer);
+    this.#enqueue(answer, 0);
+  }
+
   /** @type {(answer: Answer, error: unknown) => void} Takes over after the first attempt. */
   repeat(answer, error) {
     const waitMs = this.#noteFailure(answer, error);
@@ -70,6 +79,14 @@ class Outbox {
   async flush(batch) {
     const chat = this.#chats.get(chatOf(batch));
     if (chat) await (chat.round ??= outsideTurns(() => this.#runRound(chat, batch)));
+  }
+
+  /** @type {(sessionKey: string) => void} Deletes the answers of a session. */
+  drop(sessionKey) {
+    for (const answer of this.records.all.values()) {
+      if (answer.batch.session?.key === sessionKey) answer.isDropped = true;
+    }
+    this.records.erase((answer) => answer.isDropped);
   }
 
   /** @returns {number} the time of the next attempt, or infinity */
@@ -109,6 +126,7 @@ class Outbox {
 
   /** @type {(answer: Answer) => Promise<number | void>} Returns the pause, if the answer stays. */
   async #attempt(answer) {
+    if (answer.isDropped) return undefined;
     if (Date.now() - answer.atMs > AGE_MAX_MS) return this.#abandon(answer, "it is 24 hours old");
     try {
       await this.#send(answer);
@@ -120,6 +138,7 @@ class Outbox {
 
   /** @type {(answer: Answer, error: unknown) => number | void} */
   #noteFailure(answer, error) {
+    if (answer.isDropped) return undefined;
     const { isFinal, detail, waitMs } = classify(error);
     if (isFinal) return this.#abandon(answer, `it was refused for good (${detail})`);
     if (answer.partialSends >= PARTIAL_SENDS_MAX) {

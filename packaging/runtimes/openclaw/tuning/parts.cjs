@@ -101,7 +101,16 @@ const PARTS = {
   drain: { edits: [{ prefix: "run-", text: "await readSystemdStopTimeout()", to: "null" }] },
 
   // `guests.cjs` explains this part, which uses plugin hooks and the edits of `delivery`.
-  guests: { edits: [] },
+  guests: {
+    isUsed: (environment) => environment.GATEWAY_BOT,
+    edits: [{
+      library: "grammy",
+      module: "out/bot.js",
+      to: `$&\nexports.Bot.prototype.handleUpdate =
+        ${own("silence")}.handleUpdate(exports.Bot.prototype.handleUpdate);
+        exports.Bot.prototype.init = ${own("accounts")}.init(exports.Bot.prototype.init);`,
+    }],
+  },
 
   // `lazy.cjs` explains this part. No text shows whether a module may run later than its import,
   // so the part fits only versions that have passed `scripts/lib/openclaw/play features`.

@@ -68,8 +68,9 @@ function editModules() {
   const applied = [...APPLIED.keys()];
   const shared = { ...require("./helpers.cjs"), applied, edits: byUrl, require };
   globalThis[Symbol.for("gateway-tuning")] = shared;
-  // The outbox must load before any turn, because its timers keep the context of this moment.
+  // These files must load before any turn, because their timers keep the context of this moment.
   if (threads.isMainThread && APPLIED.has("delivery")) require("./outbox.cjs");
+  if (threads.isMainThread && isUsed("guests")) require("./retention.cjs");
   /** @type {import("node:module").LoadHookSync} */
   const load = (url, context, next) => {
     const loaded = next(url, context);

@@ -25,10 +25,23 @@ class Records {
   /** @type {Map<string, Item>} */
   all = new Map();
   #folder;
+  /** @type {Map<string, Records<any>>} */
+  static #opened = new Map();
+
+  /** @type {(folder: string) => Records<any>} Returns the instance that has a folder in memory. */
+  static of(folder) {
+    return Records.#opened.get(folder) ?? new Records(folder);
+  }
+
+  /** @type {(pattern: string) => string[]} */
+  static folders(pattern) {
+    return fs.globSync(pattern, { cwd: ROOT });
+  }
 
   /** @param {string} folder below `.openclaw/fleet` */
   constructor(folder) {
     this.#folder = path.join(ROOT, folder);
+    Records.#opened.set(folder, this);
     const records = fs.globSync("*.json", { cwd: this.#folder }).flatMap((it) => this.#read(it));
     for (const record of records.sort((a, b) => a.atMs - b.atMs)) this.all.set(record.id, record);
   }
@@ -53,24 +66,48 @@ class Records {
     return path.join(this.#folder, `${hash("sha1", id)}.json`);
   }
 
+  #syncFolder() {
+    const folder = fs.openSync(this.#folder, "r");
+    try {
+      fs.fsyncSync(folder);
+    } finally {
+      fs.closeSync(folder);
+    }
+  }
+
+  /** @param {Item} record */
+  putOrThrow(record) {
+    const draft = path.join(this.#folder, "draft");
+    const text = JSON.stringify({ format: FORMAT, ...record }, encodeBytes);
+    fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
+    fs.writeFileSync(draft, text, { mode: 0o600, flush: true });
+    fs.renameSync(draft, this.#fileOf(record.id));
+    this.#syncFolder();
+    this.all.set(record.id, record);
+  }
+
   /** @param {Item} record */
   put(record) {
     this.all.set(record.id, record);
-    const draft = path.join(this.#folder, "draft");
     try {
-      const text = JSON.stringify({ format: FORMAT, ...record }, encodeBytes);
-      fs.mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
-      fs.writeFileSync(draft, text, { mode: 0o600, flush: true });
-      fs.renameSync(draft, this.#fileOf(record.id));
-      const folder = fs.openSync(this.#folder, "r");
-      try {
-        fs.fsyncSync(folder);
-      } finally {
-        fs.closeSync(folder);
-      }
+      this.putOrThrow(record);
     } catch (error) {
       console.error(`a message is only in memory, and a restart would lose it: ${error.message}`);
     }
+  }
+
+  /** @param {string} id */
+  deleteOrThrow(id) {
+    if (!this.all.has(id)) return;
+    fs.rmSync(this.#fileOf(id), { force: true });
+    this.#syncFolder();
+    this.all.delete(id);
+  }
+
+  /** @type {(matches: (record: Item) => boolean) => void} Also deletes a crash's draft. */
+  erase(matches) {
+    for (const { id } of this.all.values().filter(matches)) this.deleteOrThrow(id);
+    fs.rmSync(path.join(this.#folder, "draft"), { force: true });
   }
 
   /** @type {(sinceMs: number, countMax: number) => void} Deletes older and further records. */

@@ -4,6 +4,7 @@
 // assumes that the customer has the answer. And its errors for a refusal lack the status.
 "use strict";
 const { withoutDirectSends } = require("./guest-replies.cjs");
+const { isBlocked, isSilentTo } = require("./silence.cjs");
 
 const CHATS_MAX = 10_000;
 const WRITES = /^(send(?!ChatAction|\w*Draft)|editMessageText)/;
@@ -13,8 +14,16 @@ const failures = new Map();
 
 /** @type {import("grammy").Transformer} */
 async function watch(call, method, payload, signal) {
+  // The plugin shows "typing" before any hook can claim the message.
+  if (method === "sendChatAction" && isSilentTo(`telegram:${payload.chat_id}`)) {
+    return { ok: true, result: true };
+  }
   if (!WRITES.test(method)) return call(method, payload, signal);
   const chat = String(payload.chat_id);
+  // The plugin repeats a failed send by itself, perhaps after a block or during an erasure.
+  if (isBlocked(`telegram:${chat}`)) {
+    return { ok: false, error_code: 403, description: "the owner has blocked this guest" };
+  }
   if (failures.size >= CHATS_MAX) failures.delete(failures.keys().next().value);
   try {
     const response = await call(method, payload, signal);

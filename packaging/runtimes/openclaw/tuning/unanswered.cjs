@@ -102,6 +102,11 @@ function hasQueuedTurns() {
   return sessions.values().some((session) => !session.hasBegun) || readSpool().some(isTaken);
 }
 
+/** @type {(sessionKey: string) => boolean} */
+const isInTurn = (sessionKey) => sessions.has(sessionKey);
+/** @type {(sessionKey: string) => unknown} OpenClaw reports no end of an aborted dispatch. */
+const noteAborted = (sessionKey) => sessions.delete(sessionKey);
+
 /** @returns {Unanswered[]} */
 function listSpooled() {
   return readSpool().map((row) => ({
@@ -127,5 +132,6 @@ function listUnanswered() {
 }
 
 module.exports = {
-  TURN_EVENTS, hasQueuedTurns, listUnanswered, noteEvent, noteReadable, noteUnreadable,
+  TURN_EVENTS, hasQueuedTurns, isInTurn, listUnanswered, noteAborted, noteEvent, noteReadable,
+  noteUnreadable,
 };

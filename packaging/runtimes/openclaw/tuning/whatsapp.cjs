@@ -3,6 +3,7 @@
 const { hash } = require("node:crypto");
 const { withoutDirectSends } = require("./guest-replies.cjs");
 const { Records } = require("./records.cjs");
+const { isBlocked } = require("./silence.cjs");
 const { noteReadable, noteUnreadable } = require("./unanswered.cjs");
 const { Inbox } = require("./whatsapp-inbox.cjs");
 const { Sender } = require("./whatsapp-sender.cjs");
@@ -61,6 +62,12 @@ function endOfHistoryMs(socket, { proto }) {
 function admit({ baileys, inbox, sender }, accountId, { key, message, messageStubType }) {
   // The echo of a send comes before its acknowledgement, when the plugin does not know the id yet.
   if (key.fromMe && sender.ownIds.has(key.id)) return false;
+  const phone = [key.remoteJid, key.remoteJidAlt].find((jid) => jid?.endsWith("@s.whatsapp.net"));
+  if (phone && isBlocked(`whatsapp:${baileys.jidDecode(phone).user}`)) {
+    // The inbox need not wait for the spool's write.
+    inbox.noteSpooled(key, 0);
+    return false;
+  }
   const isUnreadable = !baileys.getContentType(message ?? undefined) &&
     messageStubType === baileys.WAMessageStubType.CIPHERTEXT;
   // In a group, most messages are not for the bot.

@@ -1,0 +1,198 @@
+// Erases a guest's words and name from the HOME of a running gateway.
+//
+// OpenClaw ends and deletes the session, but keeps its transcript, and copies in other places.
+// The transcript goes after the copies, so that the next attempt finds a session again whose
+// erasure a crash has interrupted.
+"use strict";
+const fs = require("node:fs");
+const path = require("node:path");
+const { setTimeout: sleep } = require("node:timers/promises");
+const arrivals = require("./arrivals.cjs");
+const { HAS_GUESTS, allowsAny } = require("./bot.cjs");
+const { isSendingIn, outbox } = require("./delivery.cjs");
+const rows = require("./erasure-rows.cjs");
+const { callGateway } = require("./gateway-client.cjs");
+const { comparable, isJob, split } = require("./guest-ids.cjs");
+const { importSdk } = require("./helpers.cjs");
+const { Records } = require("./records.cjs");
+const { Refusal } = require("./refusal.cjs");
+const { SessionStore, listDatabases } = require("./session-store.cjs");
+const { erasing, takeovers } = require("./silence.cjs");
+const { endTurns } = require("./takeover.cjs");
+const { isInTurn, noteAborted } = require("./unanswered.cjs");
+
+/** @typedef {import("./session-store.cjs").Session} Session */
+
+const { HOME } = process.env;
+const RECEIVED = `${HOME}/.openclaw/media/inbound`;
+const STAGED = `${HOME}/workspace/media/inbound`;
+const TELEGRAM_CACHES = Symbol.for("openclaw.telegram.messageCacheBuckets");
+const TESTED_CHANNELS = ["api", "telegram", "whatsapp"];
+const SEND_WAIT_MS = 25_000;
+const POLL_MS = 100;
+
+/** @type {(pattern: string) => string[]} */
+const find = (pattern) => fs.globSync(pattern, { cwd: HOME }).map((it) => `${HOME}/${it}`);
+/** @type {() => Records<{ id: string, atMs: number }>} Has a record while a rewrite is due. */
+const rewrites = () => Records.of("rewrites");
+
+/** @type {(guest: string) => Session[]} */
+const sessionsOf = (guest) => SessionStore.read((store) => store.sessionsAndArchives())
+  .filter((it) => comparable(it.guest) === comparable(guest));
+
+/** @type {(media?: { path?: string, url?: string }[]) => void} OpenClaw has each file twice. */
+function deleteMedia(media = []) {
+  for (const file of media.flatMap((it) => [it.path, it.url]).filter(Boolean)) {
+    const name = path.basename(file);
+    const folder = path.basename(path.dirname(file));
+    const original = name.replace(/^input-/, "");
+    for (const copy of [`${RECEIVED}/${original}`, `${STAGED}/${folder}/${name}`]) {
+      if (fs.statSync(copy, { throwIfNoEntry: false })?.isFile()) fs.rmSync(copy);
+    }
+  }
+}
+
+/** @type {(guest: string) => import("./erasure-rows.cjs").Chat} */
+function chatOf(guest) {
+  const { channel, person } = split(comparable(guest));
+  const ids = [person.replace(/^\+/, "")];
+  // Other words occur in the keys of all guests, such as the account `default`.
+  if (TESTED_CHANNELS.includes(channel) && !/^-?\d[\d-]*(@g\.us)?$/.test(ids[0])) {
+    return { channel, isNamedIn: () => false };
+  }
+  // WhatsApp addresses most people by a second id, which hides the number.
+  const mappings = `.openclaw/credentials/whatsapp/*/lid-mapping-${ids[0]}.json`;
+  for (const file of channel === "whatsapp" ? find(mappings) : []) {
+    ids.push(JSON.parse(fs.readFileSync(file, "utf8")));
+  }
+  const pattern = new RegExp(`(^|[:+ ])(${ids.map(RegExp.escape).join("|")})($|[:@ ])`, "i");
+  return { channel, isNamedIn: (text) => pattern.test(String(text ?? "")) };
+}
+
+/** @type {(guest: string, endsAdmission: boolean) => Promise<void>} */
+async function eraseInChannel(guest, endsAdmission) {
+  const chat = chatOf(guest);
+  if (chat.channel === "whatsapp") {
+    // Without an order to erase the guest, a message in the inbox must still get its answer.
+    for (const folder of Records.folders(`whatsapp/*/${endsAdmission ? "*" : "sent"}`)) {
+      Records.of(folder).erase(({ jid, stanza }) =>
+        [jid, stanza?.attrs.from, stanza?.attrs.sender_pn].some(chat.isNamedIn));
+    }
+  }
+  // The plugin would quote its cache to the model in the guest's next turn.
+  const caches = chat.channel === "telegram" ? globalThis[TELEGRAM_CACHES] : undefined;
+  for (const { messages } of caches?.values() ?? []) {
+    for (const [key, { sourceMessage }] of messages) {
+      if (chat.isNamedIn(sourceMessage.chat?.id)) messages.delete(key);
+    }
+  }
+  await rows.deleteChatRows(chat, endsAdmission);
+}
+
+/** @type {(key: string) => Promise<void>} A send that ended later would store its text again. */
+async function endSends(key) {
+  outbox().drop(key);
+  for (let waitedMs = 0; isSendingIn(key); waitedMs += POLL_MS) {
+    if (waitedMs >= SEND_WAIT_MS) throw new Refusal("not_now", "a send to the guest has not ended");
+    await sleep(POLL_MS);
+  }
+}
+
+/** @type {(session: Session) => Promise<void>} Erases a session that OpenClaw has deleted. */
+async function eraseSession(session) {
+  SessionStore.read((store) => {
+    for (const { message } of store.allEntries(session)) deleteMedia(message.__openclaw?.media);
+  });
+  await endSends(session.key);
+  for (const records of [Records.of("model-texts"), takeovers()]) {
+    records.erase(({ id }) => id === session.key);
+  }
+  await eraseInChannel(session.guest, false);
+  await rows.deleteSessionRows(session);
+  await rows.deleteUnusedChats(session.file, chatOf(session.guest));
+}
+
+/** @returns {Promise<void>} */
+async function rewriteFiles() {
+  for (const file of [rows.STATE, ...listDatabases()]) await rows.rewrite(file);
+  // WhatsApp's plugin logs each text. The node keeps a log of its own, which has no texts.
+  for (const file of find("logs/openclaw*.log")) fs.truncateSync(file);
+  rewrites().deleteOrThrow("due");
+}
+
+/** @type {(channel: string) => string[]} */
+function listRemains(channel) {
+  const isOpen = (...abilities) => !HAS_GUESTS || allowsAny(...abilities);
+  const backups = find(".openclaw/{state,agents/*/agent,agents/*/sessions}/*{.bak,backup,.jsonl}")
+    .map((it) => path.relative(HOME, it));
+  return [
+    isOpen("files", "memory", "shell") && "Notes and files that the bot wrote may quote the guest.",
+    isOpen("sessions", "shell") && "The bot may have quoted the guest in other conversations.",
+    !HAS_GUESTS && "The bot's chats share one conversation, which belongs to its last sender.",
+    channel !== "api" && "OpenClaw's technical records, such as keys, still have the guest's id.",
+    !TESTED_CHANNELS.includes(channel) && `The plugin for ${channel} may have a cache of messages.`,
+    backups.length > 0 && `Older copies of OpenClaw's store stay, such as ${backups[0]}.`,
+  ].filter(Boolean);
+}
+
+/** @type {(request: { guest: string }) => Promise<object>} */
+async function eraseGuest({ guest }) {
+  const id = comparable(guest);
+  const { deleteSessionEntry } = await importSdk("session-store-runtime");
+  erasing.add(id);
+  try {
+    const sessions = sessionsOf(guest);
+    for (const session of sessions) {
+      const { key } = session;
+      await endTurns(key);
+      await endSends(key);
+      // Only the gateway's method awaits the end of a turn, but it refuses the main session.
+      if (/^agent:[^:]+:main$/.test(key)) await deleteSessionEntry({ sessionKey: key });
+      else await callGateway("sessions.delete", { key, deleteTranscript: false });
+      for (const { media } of arrivals.allIn(key)) deleteMedia(media);
+      arrivals.clear(key);
+      noteAborted(key);
+      await eraseSession(session);
+    }
+    await eraseInChannel(guest, true);
+    for (const file of listDatabases()) await rows.deleteUnusedChats(file, chatOf(guest));
+    Records.of("guests").erase((count) => comparable(count.id.replace(" ", ":")) === id);
+    await rewriteFiles();
+    return { erased: sessions.length, remains: listRemains(split(id).channel) };
+  } finally {
+    erasing.delete(id);
+  }
+}
+
+/** @type {(session: Session, limitMs: number) => Promise<void>} */
+async function eraseIfIdle(session, limitMs) {
+  const { deleteSessionEntry, getSessionEntry } = await importSdk("session-store-runtime");
+  const sessionKey = session.key;
+  const entry = getSessionEntry({ sessionKey });
+  const isNew = ({ atMs }) => atMs >= limitMs;
+  if (arrivals.allIn(sessionKey).some(isNew) || isInTurn(sessionKey)) return;
+  if (SessionStore.read((store) => store.entries(session, "DESC").take(1).some(isNew))) return;
+  if (session.updatedMs === 0 && entry?.updatedAt >= limitMs) return;
+  if (!rewrites().all.has("due")) rewrites().putOrThrow({ id: "due", atMs: Date.now() });
+  arrivals.clear(sessionKey);
+  const expectedUpdatedAt = entry?.updatedAt;
+  if (!entry || await deleteSessionEntry({ sessionKey, expectedUpdatedAt })) {
+    await eraseSession(session);
+  }
+}
+
+/**
+ * Erases the conversations without a message since `limitMs`. Their guests stay admitted.
+ * @type {(limitMs: number, inOrder: import("./retention.cjs").Queue) => Promise<void>}
+ */
+async function eraseOlder(limitMs, inOrder) {
+  let failure;
+  for (const session of SessionStore.read((store) => store.sessionsAndArchives())) {
+    if (session.updatedMs >= limitMs || isJob(session.key)) continue;
+    await inOrder(() => eraseIfIdle(session, limitMs)).catch((error) => (failure = error));
+  }
+  if (rewrites().all.has("due")) await inOrder(rewriteFiles);
+  if (failure) throw failure;
+}
+
+module.exports = { deleteMedia, eraseGuest, eraseOlder, sessionsOf };

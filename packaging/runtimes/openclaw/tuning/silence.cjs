@@ -1,0 +1,50 @@
+// Knows where a bot must be silent: to blocked guests, and in the chats that its owner has taken.
+"use strict";
+const { BOT } = require("./bot.cjs");
+const { comparable, guestOf } = require("./guest-ids.cjs");
+const { Records } = require("./records.cjs");
+
+/**
+ * @typedef {object} Block
+ * @property {string} id the guest, in the spelling for comparisons
+ * @property {number} atMs
+ * @property {string} guest
+ *
+ * @typedef {object} Takeover
+ * @property {string} id the key of the session
+ * @property {number} atMs
+ * @property {string} guest in the spelling for comparisons
+ * @property {string[]} answered ids of the last requests whose texts have reached the outbox
+ */
+
+// An agent that is no longer a bot could not end its blocks and takeovers.
+const NONE = { all: new Map() };
+
+/** @type {() => Records<Block>} */
+const blocks = () => (BOT ? Records.of("blocks") : NONE);
+/** @type {() => Records<Takeover>} */
+const takeovers = () => (BOT ? Records.of("takeovers") : NONE);
+/** @type {Set<string>} Guests who count as blocked until their erasure ends. */
+const erasing = new Set();
+
+/** @type {(guest: string) => boolean} */
+const isBlocked = (guest) => blocks().all.has(comparable(guest)) || erasing.has(comparable(guest));
+
+/** @type {(key?: string) => boolean} */
+const isSilentIn = (key = "") => takeovers().all.has(key) || isBlocked(guestOf(key));
+
+/** @type {(guest: string) => boolean} */
+const isSilentTo = (guest) =>
+  isBlocked(guest) || takeovers().all.values().some((it) => it.guest === comparable(guest));
+
+/**
+ * Wraps the entry of grammY, because Telegram's plugin stores a message and downloads its photo
+ * before any plugin hook runs.
+ * @type {(handle: Function) => Function}
+ */
+const handleUpdate = (handle) => async function handleUnlessBlocked(update, ...rest) {
+  const sender = Object.values(update).find((it) => it?.from)?.from;
+  if (!sender || !isBlocked(`telegram:${sender.id}`)) await handle.call(this, update, ...rest);
+};
+
+module.exports = { blocks, erasing, handleUpdate, isBlocked, isSilentIn, isSilentTo, takeovers };

@@ -1,0 +1,96 @@
+// Lets the owner talk in place of the model. Both sides' messages go into OpenClaw's transcript, so
+// the model knows them when it gets the chat back.
+"use strict";
+const { hash, randomUUID } = require("node:crypto");
+const arrivals = require("./arrivals.cjs");
+const { outbox } = require("./delivery.cjs");
+const { callGateway } = require("./gateway-client.cjs");
+const { comparable } = require("./guest-ids.cjs");
+const { importSdk } = require("./helpers.cjs");
+const { Refusal } = require("./refusal.cjs");
+const { SessionStore } = require("./session-store.cjs");
+const { takeovers } = require("./silence.cjs");
+const { OWNER } = require("./transcript.cjs");
+const { noteAborted } = require("./unanswered.cjs");
+
+const TAKEOVERS_MAX = 1000;
+const ANSWERED_MAX = 100;
+const NO_TOKENS = { input: 0, output: 0, cacheRead: 0, cacheWrite: 0 };
+
+/** @type {(sessionKey: string) => Promise<{ target: Record<string, string>, chat: any }>} */
+async function locate(sessionKey) {
+  const store = await importSdk("session-store-runtime");
+  const [, agentId] = sessionKey.split(":");
+  const entry = store.getSessionEntry({ agentId, sessionKey });
+  if (!entry) throw new Refusal("not_found", "the gateway has no such conversation");
+  const target = { agentId, sessionKey, sessionId: entry.sessionId };
+  return { target, chat: store.deliveryContextFromSession(entry) };
+}
+
+/** @type {(key: string, message: object) => Promise<void>} OpenClaw skips a repeated message. */
+async function append(key, message) {
+  const transcripts = await importSdk("session-transcript-runtime");
+  const { target } = await locate(key);
+  await transcripts.appendSessionTranscriptMessageByIdentity({ ...target, message });
+  await transcripts.publishSessionTranscriptUpdateByIdentity(target);
+}
+
+/** @type {(key: string) => Promise<void>} Stores the guest's messages that no turn will store. */
+async function storeArrivals(key) {
+  for (const { id, atMs, text, senderId, senderName, media } of arrivals.admittedIn(key)) {
+    await append(key, {
+      role: "user", content: text, timestamp: atMs, idempotencyKey: `fleet-guest:${id}`,
+      __openclaw: { senderId, senderName, media },
+    });
+    arrivals.remove(key, id);
+  }
+}
+
+/** @type {(key: string) => Promise<void>} Ends the running turn and the queued ones. */
+async function endTurns(key) {
+  await callGateway("sessions.abort", { key, clearQueued: true });
+  noteAborted(key);
+}
+
+/** @type {(request: { conversation: string }) => Promise<void>} */
+async function takeOver({ conversation: key }) {
+  const { guest } = SessionStore.read((store) => store.session(key));
+  if (!(await locate(key)).chat?.to) {
+    throw new Refusal("refused", "the conversation has no chat to which an answer could go");
+  }
+  if (!takeovers().all.has(key)) {
+    if (takeovers().all.size >= TAKEOVERS_MAX) {
+      throw new Refusal("refused", `${TAKEOVERS_MAX} chats are taken over; hand one back first`);
+    }
+    takeovers().putOrThrow({ id: key, atMs: Date.now(), guest: comparable(guest), answered: [] });
+  }
+  await endTurns(key);
+  await storeArrivals(key);
+}
+
+/** @type {(request: { conversation: string }) => Promise<void>} */
+async function handBack({ conversation: key }) {
+  if (takeovers().all.has(key)) await storeArrivals(key);
+  else SessionStore.read((store) => store.session(key));
+  takeovers().deleteOrThrow(key);
+}
+
+/** @type {(request: Record<string, string>) => Promise<void>} */
+async function answer({ conversation: key, text, request_id: requestId }) {
+  SessionStore.read((store) => store.session(key));
+  const takeover = takeovers().all.get(key);
+  if (!takeover) throw new Refusal("not_taken_over", "the bot still answers in this chat");
+  const id = hash("sha1", `${key} ${requestId || randomUUID()}`);
+  if (takeover.answered.includes(id)) return;
+  const { target: { agentId }, chat } = await locate(key);
+  await append(key, {
+    ...OWNER, role: "assistant", content: [{ type: "text", text }], api: "openai-completions",
+    usage: { ...NO_TOKENS, totalTokens: 0, cost: { ...NO_TOKENS, total: 0 } },
+    stopReason: "stop", timestamp: Date.now(), idempotencyKey: `fleet-owner:${id}`,
+  });
+  const payloads = [{ text }];
+  outbox().post(id, { accountId: "default", ...chat, payloads, session: { agentId, key } });
+  takeovers().put({ ...takeover, answered: [...takeover.answered, id].slice(-ANSWERED_MAX) });
+}
+
+module.exports = { answer, endTurns, handBack, storeArrivals, takeOver };
