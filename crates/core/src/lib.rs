@@ -39,6 +39,8 @@ mod capacity;
 pub mod commands;
 mod constraints;
 mod index;
+#[cfg(test)]
+mod mistakes;
 pub mod model;
 mod rejection;
 pub mod rules;

@@ -46,6 +46,11 @@ pub enum Mutant {
     Panics,
     /// `fencing-hangs`: the leader's loop that fences silent nodes stops in its first turn.
     FencingHangs,
+    /// `one-fleet-for-ports`: the port filter takes all agents for members of one fleet.
+    OneFleetForPorts,
+    /// `earlier-round-counts`: a round of the copy also releases the acknowledgements that came
+    /// while the round ran.
+    EarlierRoundCounts,
 }
 
 impl Mutant {
@@ -63,6 +68,8 @@ impl Mutant {
             Self::OrphansRepeat => "orphans-repeat",
             Self::Panics => "panics",
             Self::FencingHangs => "fencing-hangs",
+            Self::OneFleetForPorts => "one-fleet-for-ports",
+            Self::EarlierRoundCounts => "earlier-round-counts",
         }
     }
 }

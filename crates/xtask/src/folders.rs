@@ -22,6 +22,7 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "core",
         &[
+            "mistakes",
             "rules",
             "rejection",
             "model",
@@ -57,6 +58,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "assignments",
             "homes",
             "agent",
+            "proxy",
             "host",
             "access",
             "home_service",
@@ -68,6 +70,7 @@ const ORDER: &[(&str, &[&str])] = &[
         "control",
         &[
             "test_records",
+            "places",
             "proposer",
             "network",
             "auth",
@@ -79,8 +82,8 @@ const ORDER: &[(&str, &[&str])] = &[
             "leader",
         ],
     ),
-    ("ingress", &["backend", "http_api", "models", "webhooks"]),
-    ("server", &["membership", "access", "inbox", "daemon", "doctor"]),
+    ("ingress", &["backend", "http_api", "proxy", "models", "webhooks"]),
+    ("server", &["membership", "access", "inbox", "domain", "daemon", "doctor"]),
     (
         "cli",
         &[
@@ -92,7 +95,6 @@ const ORDER: &[(&str, &[&str])] = &[
             "client",
             "mock",
             "lookup",
-            "watch",
             "commands",
             "command_line",
         ],

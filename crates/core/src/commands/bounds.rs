@@ -14,11 +14,15 @@
 
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 
-use fleet_types::{AgentName, FleetName, SecretName, units::rounded_size};
+use fleet_types::{AgentName, FleetName, HostList, HostPattern, SecretName, units::rounded_size};
 
+#[cfg(test)]
+use crate::mistakes::Mistake;
 use crate::{
     commands::AgentDraft,
-    model::{Agent, AgentSpec, Bounds, ChangeState, Fleet, Lifecycle, Models, Settings, Summed},
+    model::{
+        Agent, AgentSpec, Bounds, ChangeState, Fleet, Lifecycle, Models, Network, Settings, Summed,
+    },
     rejection::{FleetRejection, Rejection},
     state::{State, fleet_draft::FleetDraft},
 };
@@ -48,6 +52,34 @@ impl Summed {
     }
 }
 
+/// Checks a list of allowed hosts. `excess` words a refusal from its cause and the way out.
+fn check_hosts(
+    bounds: &Bounds,
+    hosts: Option<&HostList>,
+    excess: impl Fn(String, &str) -> String,
+) -> Result<(), FleetRejection> {
+    let Some(hosts) = hosts else { return Ok(()) };
+    let refuse = |key, bound: &str, has: String, advice: &str| {
+        Err(FleetRejection::exceeded(key, bound, excess(has, advice)))
+    };
+    let mut entries = hosts.entries().iter();
+    match (&bounds.allowed_hosts, bounds.network) {
+        (Some(most), _) => entries.find(|it| !most.covers(it)).map_or(Ok(()), |host| {
+            let bound = format!("[{:.200}]", most.texts().join(", "));
+            refuse("allowed_hosts", &bound, format!("the host {host}"), "remove the host")
+        }),
+        (None, Network::All) => Ok(()),
+        (None, Network::Internet) => {
+            entries.find(|it| !HostPattern::Any.covers(it)).map_or(Ok(()), |host| {
+                refuse("network", "internet", format!("the address {host}"), "allow a name instead")
+            })
+        }
+        (None, Network::Local) => {
+            refuse("network", "local", "`allowed_hosts`".into(), "remove the list")
+        }
+    }
+}
+
 /// Checks one specification. `is_wanted` is false for a specification that the agent is to lose.
 fn check_spec(
     bounds: &Bounds,
@@ -67,6 +99,13 @@ fn check_spec(
         let has: String = format!("the network {}", spec.network.as_str());
         let excess: String = excess(has, "narrow its network");
         return Err(FleetRejection::exceeded("network", bounds.network.as_str(), excess));
+    }
+    check_hosts(bounds, spec.allowed_hosts.as_ref(), excess)?;
+    if bounds.allowed_hosts.is_some() {
+        // The proxy lets a bot reach the servers of its channels, which the deployer chooses.
+        for (_, channel) in spec.bot.iter().flat_map(|bot| &bot.channels) {
+            check_hosts(bounds, Some(&HostList::of_server(&channel.server)), excess)?;
+        }
     }
     match Summed::ALL.into_iter().find(|it| it.bound(bounds) > 0 && it.claim(spec).is_none()) {
         Some(of) => {
@@ -145,6 +184,8 @@ pub(super) fn check_defaults(
         let excess: String = format!("the fleet's `network` would be {network}: narrow it");
         return Err(FleetRejection::exceeded("network", bounds.network.as_str(), excess).of(fleet));
     }
+    let excess = |has: String, advice: &str| format!("the fleet would have {has}: {advice}");
+    check_hosts(bounds, models.default_hosts(), excess).map_err(|it| it.of(fleet))?;
     check_keys(state, fleet, models, |key| secrets.contains(key))
 }
 
@@ -174,6 +215,8 @@ pub(super) fn check_edited(state: &State, draft: &FleetDraft<'_>) -> Result<(), 
     check_defaults(state, name, models, *priority, secrets)?;
     let stopping = state.fleet_agents(name).filter(|it| it.lifecycle == Lifecycle::Deleting);
     let present: Vec<&Agent> = draft.agents.iter().map(|it| &**it).chain(stopping).collect();
+    #[cfg(test)]
+    let present = if Mistake::BoundsIgnoreEdits.is_planted() { Vec::new() } else { present };
     check_agents(bounds, &present, &[]).map_err(|it| it.of(name))?;
     check_keys(state, name, models, |key| draft.is_secret_used(key))
 }

@@ -25,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_mutants::{Mutant, planted};
 use fleet_proto::{
     convert::{api::count, host::parse_agent},
     host::Keepers,
@@ -345,6 +346,7 @@ impl Demands {
             self.round(&run).await;
             let tables: &mut Tables = &mut self.tables();
             let demand: &mut Demand = tables.open.get_mut(&run)?;
+            let number = if planted(Mutant::EarlierRoundCounts) { demand.asked } else { number };
             demand.copied.send_replace(number);
             demand.oldest = demand.oldest_of_next;
             if demand.asked == number {

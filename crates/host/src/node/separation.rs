@@ -13,6 +13,7 @@ use fleet_definition::{
     definition::Definition,
     launch_plan::{NodeContext, block},
 };
+use fleet_mutants::{Mutant, planted};
 use fleet_process::{Audience, Group, PortFilter, PortRules};
 use fleet_proto::{convert::host::parse_agent, host::Assignment};
 use fleet_types::AgentId;
@@ -77,6 +78,7 @@ impl Separation {
             }
         };
         let fleet: u64 = self.fleets.hash_one(&assignment.fleet);
+        let fleet = if planted(Mutant::OneFleetForPorts) { 0 } else { fleet };
         let rules: PortRules =
             PortRules::new(fleet, block(assignment), assignment.is_separated, audience);
         self.filter.set(assignment.uid, &rules)?;

@@ -85,6 +85,18 @@ async fn acknowledgements_during_a_round_share_the_next_round() {
     assert!(node.calls.is_empty() && node.exceptions() == 0);
 }
 
+#[test]
+#[ignore = "needs planted mistakes: cargo xtask test"]
+fn the_test_of_rounds_notices_a_planted_mistake() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["acknowledgements_during_a_round_share_the_next_round", "--nocapture"])
+        .env("FLEET_MUTANT", "earlier-round-counts")
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("the first round began before them"), "{said}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_outlasts_a_missing_a_refusing_and_a_dead_keeper() {
     let mut node = Node::with_keepers(&[]);
