@@ -1,6 +1,9 @@
 //! Agents reach no listener of another fleet, and bind no port of others.
 
-use std::fs;
+use std::{
+    fs,
+    os::unix::{fs::PermissionsExt, net::UnixListener},
+};
 
 use cluster_tests::{CALM, Cluster, until};
 
@@ -16,8 +19,8 @@ fn run(cluster: &Cluster, agent: &str, words: &[&str]) -> String {
 }
 
 /// Returns a cluster with the listeners of `f/owner`, and their ports.
-fn with_listeners() -> (Cluster, String) {
-    let hosts = Cluster::hosts(1);
+fn with_listeners(mutant: Option<&'static str>) -> (Cluster, String) {
+    let hosts = Cluster::hosts(1).plant(mutant);
     let runtimes = hosts.shared().join("runtimes");
     fs::create_dir(&runtimes).unwrap();
     fs::write(runtimes.join("browsing.toml"), RUNTIME).unwrap();
@@ -35,7 +38,7 @@ fn with_listeners() -> (Cluster, String) {
 
 #[test]
 fn only_the_owner_opens_a_listener_to_other_fleets() {
-    let (mut cluster, ports) = with_listeners();
+    let (mut cluster, ports) = with_listeners(None);
     cluster.ok(&["fleet", "create", "g"]);
     cluster.create_sleeper("f/colleague");
     cluster.create_sleeper("g/stranger");
@@ -53,7 +56,14 @@ fn only_the_owner_opens_a_listener_to_other_fleets() {
     assert_eq!(reached(&cluster, "g/stranger", ""), "");
     let unused = shell(&cluster, "f/owner", "printf $((PORT_BASE + 3))").out;
     assert_eq!(run(&cluster, "f/owner", &["bind", &unused]), "bound bound bound bound");
-    for port in [&unused, "7400"] {
+    let free = "/usr/bin/python3 -Sc \"import socket; \
+                print(socket.create_server(('127.0.0.1', 0)).getsockname()[1], end='')\"";
+    until(20, "a port of the kernel, bound by its number", || {
+        // A connection of the node may take the port meanwhile.
+        let port = shell(&cluster, "f/colleague", free).out;
+        (run(&cluster, "f/colleague", &["bind", &port]) == "bound bound bound bound").then_some(())
+    });
+    for port in [&unused, "7400", "32767", "61000"] {
         let refused = "EACCES EACCES EADDRINUSE EADDRINUSE";
         assert_eq!(run(&cluster, "f/colleague", &["bind", port]), refused);
     }
@@ -77,12 +87,63 @@ fn only_the_owner_opens_a_listener_to_other_fleets() {
     // The cluster now behaves like an upgraded cluster.
     cluster.ok(&["access", "separate-fleets", "--off"]);
     await_reach(&cluster, "g/stranger", "first second chosen");
-    assert!(run(&cluster, "g/stranger", &["bind", &unused]).ends_with("bound bound"));
+    let has_tcp_rules = !cluster.cli(&["status"]).out.contains("TCP ports");
+    let expected = if has_tcp_rules { "EACCES EACCES bound bound" } else { "bound bound" };
+    assert!(run(&cluster, "g/stranger", &["bind", &unused]).ends_with(expected));
     assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
     cluster.ok(&["access", "separate-fleets"]);
     await_reach(&cluster, "g/stranger", "");
     assert!(!cluster.cli(&["status"]).out.contains("separate"));
     assert_eq!(cluster.agent("f/owner")["pid"], pid);
+}
+
+#[test]
+fn the_stranger_notices_a_planted_mistake_in_the_port_filter() {
+    let (cluster, ports) = with_listeners(Some("one-fleet-for-ports"));
+    cluster.ok(&["fleet", "create", "g"]);
+    cluster.create_sleeper("g/stranger");
+    let reached = || run(&cluster, "g/stranger", &["reach", "10.87.0.1", &ports]);
+    until(20, "a listener of the other fleet", || (!reached().is_empty()).then_some(()));
+}
+
+#[test]
+fn a_limited_agent_reaches_its_own_unix_sockets_and_none_of_the_node() {
+    const SERVE: &str = "import socket, time\n\
+        own = [socket.create_server(it, family=socket.AF_UNIX) for it in ('own', '/tmp/own')]\n\
+        time.sleep(1e6)";
+    const CONNECT: &str = "import errno, socket, sys\n\
+        codes = [socket.socket(socket.AF_UNIX).connect_ex(it) for it in sys.argv[1:]]\n\
+        print(*[errno.errorcode.get(it, 'reached') for it in codes], end='')";
+    let cluster = Cluster::formed(1, CALM);
+    let in_run = tempfile::tempdir_in("/run").unwrap();
+    fs::set_permissions(&in_run, fs::Permissions::from_mode(0o755)).unwrap();
+    let paths = [in_run.path().join("socket"), cluster.shared().join("socket")];
+    let _listeners = paths.each_ref().map(|path| {
+        let listener = UnixListener::bind(path).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o777)).unwrap();
+        listener
+    });
+    cluster.ok(&["fleet", "create", "f"]);
+    assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "own-value").code, 0);
+    cluster.ok(&["fleet", "update", "f", "--secret", "key"]);
+    let limited =
+        if fleet_process::hides_all_sockets() { "ENOENT EACCES" } else { "ENOENT reached" };
+    for (network, expected) in
+        [("all", "reached reached"), ("internet", limited), ("local", limited)]
+    {
+        let agent = format!("f/{network}");
+        let create = ["agent", "create", &agent, "--runtime", "exec", "--network", network];
+        cluster.ok(&[&create[..], &["--", "/usr/bin/python3", "-Sc", SERVE]].concat());
+        let exec = ["agent", "exec", &agent, "--", "/usr/bin/python3", "-Sc", CONNECT];
+        let connect = |paths: [&str; 2]| cluster.cli(&[&exec[..], &paths].concat()).out;
+        until(20, "its own sockets", || {
+            (connect(["own", "/tmp/own"]) == "reached reached").then_some(())
+        });
+        assert_eq!(connect(paths.each_ref().map(|it| it.to_str().unwrap())), expected, "{network}");
+        let files =
+            shell(&cluster, &agent, "cat /etc/resolv.conf && cat /run/fleet-secrets/$(id -u)/*");
+        assert!(files.out.contains("own-value"), "{}", files.err);
+    }
 }
 
 /// Runs a script beside an agent with the longest names, and asserts that it succeeds.

@@ -20,6 +20,7 @@ use fleet_proto::{
     },
     host::Assignment,
     v1,
+    v1::agent_spec::Network,
 };
 use fleet_supervision::Fault;
 use fleet_types::{AgentId, ClusterId, NodeId, NodeName, PortBlock, PortRange, ResourceLimits};
@@ -90,6 +91,8 @@ pub struct NodeContext {
     pub agent_ports: PortRange,
     /// True if the node had swap for idle agents when the daemon started.
     pub has_swap: bool,
+    /// True if the kernel has accepted the port filter.
+    pub has_port_filter: bool,
 }
 
 /// An agent that is ready to be launched.
@@ -339,11 +342,14 @@ impl NodeContext {
     /// Returns the files and ports that an agent may use beside its HOME.
     fn confinement(&self, assignment: &Assignment) -> Confinement {
         let secrets = assignment.secrets.iter().map(|_| secrets_directory(assignment.uid).into());
+        let network = assignment.spec.as_ref().map_or(0, |spec| spec.network);
         Confinement {
             writable: self.writable.clone(),
             hidden: self.hidden.clone(),
             readable: secrets.collect(),
             ports: (block(assignment).base, block(assignment).last()),
+            has_port_filter: self.has_port_filter,
+            hides_sockets: !matches!(network.try_into(), Ok(Network::Unspecified | Network::All)),
         }
     }
 
@@ -461,9 +467,11 @@ impl NodeContext {
             own_place::add(&mut environment, key.clone(), variables.fill(value).map_err(fatal)?);
         }
         let left_out = own_place::add_own(&mut environment, own, definition);
+        own_place::add_for_setup(&mut environment, assignment, &home(id));
         if !left_out.is_empty() {
             tracing::warn!(agent = %id, ?left_out, "the host sets these variables itself");
         }
+        environment.extend(definition.proxy_environment(assignment, self.entry_port));
         for (key, value) in &definition.reserved_environment {
             environment.insert(key.clone(), variables.fill(value).map_err(fatal)?);
         }

@@ -359,7 +359,9 @@ pub(crate) fn confine(
     let rules = sandbox::rules(readable, &spec.home, &spec.confinement);
     let rules = rules.map_err(context("listing the agent's files")).map_err(Failure::of_node)?;
     let entered = match namespaces {
-        Namespaces::New => sandbox::separate().and_then(|()| Ok(sethostname(&spec.hostname)?)),
+        Namespaces::New => {
+            sandbox::separate(&spec.confinement).and_then(|()| Ok(sethostname(&spec.hostname)?))
+        }
         Namespaces::OfAgent(agent) => sandbox::join(agent),
     };
     entered.map_err(context("entering the agent's namespaces")).map_err(Failure::of_node)?;
@@ -378,7 +380,8 @@ pub(crate) fn confine(
     prepare_home(spec)?;
     std::env::set_current_dir(&spec.home).map_err(context("entering HOME"))?;
     detach().map_err(context("leaving the launcher's session"))?;
-    let lacking = sandbox::restrict(rules).map_err(context("confining the agent"))?;
+    let lacking =
+        sandbox::restrict(rules, &spec.confinement).map_err(context("confining the agent"))?;
     // Set these limits last, because this process holds many directories open to confine the agent.
     bound(Resource::RLIMIT_NOFILE, spec.open_files)?;
     bound(Resource::RLIMIT_NPROC, spec.processes)?;

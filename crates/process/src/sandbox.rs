@@ -24,7 +24,9 @@ use nix::{
 use rustix::fs::{AtFlags, CWD, FileType, StatxAttributes, StatxFlags, fstat, statx};
 use serde::{Deserialize, Serialize};
 
-/// Newest Landlock version that is used. Version 5 added ioctls of devices, version 6 signals and
+use crate::private_run;
+
+/// Landlock version for all agents. Version 5 added ioctls of devices, version 6 signals and
 /// abstract sockets. <https://docs.kernel.org/userspace-api/landlock.html>
 const LANDLOCK: ABI = ABI::V6;
 /// Mount options that limit the size and number of files of an agent's `/tmp` and `/dev/shm`. Both
@@ -51,6 +53,20 @@ pub struct Confinement {
     /// First and last TCP port that the agent may listen on. Ports that the kernel chooses are
     /// allowed as well.
     pub ports: (u16, u16),
+    /// True if the node's [`crate::PortFilter`] checks each `bind` in place of Landlock.
+    #[serde(default)]
+    pub has_port_filter: bool,
+    /// True if the agent may reach only its own Unix sockets.
+    #[serde(default)]
+    pub hides_sockets: bool,
+}
+
+impl Confinement {
+    /// Returns all rights that Landlock checks. The agent has them in its private directories.
+    fn checked_rights(&self) -> BitFlags<AccessFs> {
+        let all = AccessFs::from_all(LANDLOCK);
+        if self.hides_sockets { all | AccessFs::ResolveUnix } else { all }
+    }
 }
 
 /// Moves this process into new namespaces with a private `/tmp` and `/dev/shm`, in which processes
@@ -58,7 +74,7 @@ pub struct Confinement {
 ///
 /// File systems that the node mounts later appear there too, but running agents cannot write to
 /// them. File systems that the node unmounts disappear there as well.
-pub(crate) fn separate() -> io::Result<()> {
+pub(crate) fn separate(confinement: &Confinement) -> io::Result<()> {
     unshare(OWN_NAMESPACES)?;
     let none: Option<&str> = None;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
@@ -69,6 +85,10 @@ pub(crate) fn separate() -> io::Result<()> {
         if Path::new(scratch).is_dir() {
             mount(Some("tmpfs"), scratch, Some("tmpfs"), inert, Some(SCRATCH))?;
         }
+    }
+    if confinement.hides_sockets {
+        // The hidden directories have the agent's secrets, also those that it gets later.
+        private_run::replace(confinement.hidden.iter().chain(&confinement.writable))?;
     }
     Ok(())
 }
@@ -203,8 +223,11 @@ pub(crate) fn rules(
 ) -> io::Result<RulesetCreated> {
     let mut ruleset = Ruleset::default()
         .set_compatibility(CompatLevel::BestEffort)
-        .handle_access(AccessFs::from_all(LANDLOCK))
-        .and_then(|ruleset| ruleset.handle_access(AccessNet::BindTcp))
+        .handle_access(confinement.checked_rights())
+        .and_then(|ruleset| match confinement.has_port_filter {
+            true => Ok(ruleset),
+            false => ruleset.handle_access(AccessNet::BindTcp),
+        })
         .and_then(|ruleset| ruleset.scope(Scope::from_all(LANDLOCK)))
         .and_then(Ruleset::create)
         .map_err(io::Error::other)?;
@@ -216,8 +239,11 @@ pub(crate) fn rules(
     let read_only = readable.mounted.iter().chain(&confinement.readable);
     let read_only = read_only.map(|path| (path.as_path(), read));
     let writable = confinement.writable.iter().map(PathBuf::as_path);
-    let writable = writable.chain([home]).map(|path| (path, all));
+    let writable = writable.map(|path| (path, all)).chain([(home, confinement.checked_rights())]);
     let mut ruleset = allow(ruleset, read_only.chain(writable))?;
+    if confinement.has_port_filter {
+        return Ok(ruleset);
+    }
     let (first, last) = confinement.ports;
     // Port 0 lets the kernel choose a port, which is never a port of another agent.
     for port in [0].into_iter().chain(first..=last) {
@@ -229,14 +255,19 @@ pub(crate) fn rules(
 
 /// Restricts this process, and the program it becomes, to `ruleset` and to the private directories
 /// of the current namespaces. Returns the protection that this kernel lacks, if any.
-pub(crate) fn restrict(ruleset: RulesetCreated) -> io::Result<Option<String>> {
-    let all = AccessFs::from_all(LANDLOCK);
+pub(crate) fn restrict(
+    ruleset: RulesetCreated,
+    confinement: &Confinement,
+) -> io::Result<Option<String>> {
+    let all = confinement.checked_rights();
     let device = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::IoctlDev | AccessFs::ReadDir;
     // A shell's `>` asks to truncate, as when a gateway raises the `oom_score_adj` of a tool.
     let proc = AccessFs::from_read(LANDLOCK) | AccessFs::WriteFile | AccessFs::Truncate;
     // An agent cannot replace these directories, because their parents belong to root.
     let own = [("/dev", device), ("/proc", proc), ("/tmp", all), ("/dev/shm", all)];
     let own = own.into_iter().chain([(crate::user_name::PASSWD, AccessFs::ReadFile.into())]);
+    let resolver = (private_run::RESOLVER, AccessFs::ReadFile.into());
+    let own = own.chain(confinement.hides_sockets.then_some(resolver));
     let status = allow(ruleset, own)?.restrict_self().map_err(io::Error::other)?;
     Ok(match status.ruleset {
         // The node reports the rules that an older Landlock lacks. They do not concern the agent's
@@ -260,6 +291,17 @@ fn landlock_version() -> usize {
         ruleset.and_then(Ruleset::create).is_ok()
     };
     [ABI::V1, ABI::V2, ABI::V3, ABI::V4, ABI::V5, LANDLOCK].into_iter().take_while(offers).count()
+}
+
+/// Returns whether this kernel's Landlock has rules for TCP ports.
+pub(crate) fn has_port_rules() -> bool {
+    landlock_version() >= 4
+}
+
+/// Returns whether this kernel also keeps a limited agent from Unix sockets outside `/run`.
+pub fn hides_all_sockets() -> bool {
+    let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+    strict.handle_access(AccessFs::ResolveUnix).and_then(Ruleset::create).is_ok()
 }
 
 /// Describes the rules that a version of Landlock lacks; none if it has all rules.

@@ -19,6 +19,7 @@ fn written(number: u16, entry_port: u16, base: u16) -> Value {
         log_bytes_max: 0,
         entry_port,
         agent_ports: PortRange::new(base, 30_000).unwrap(),
+        has_port_filter: true,
         has_swap: number == 1,
     };
     let config = json!({

@@ -77,6 +77,7 @@ use crate::{
         start_queue::StartQueue,
         trimming::Trimmer,
     },
+    proxy::Proxy,
 };
 
 /// Most orders that can wait for one agent's task.
@@ -186,10 +187,20 @@ impl State {
     }
 }
 
+fn open_crash_histories(options: &HostOptions) -> CrashHistories {
+    let crash_histories = CrashHistories {
+        directory: options.data_dir.join("history"),
+        boot: options.boot_id.clone(),
+    };
+    crash_histories.sweep();
+    crash_histories
+}
+
 /// Handle to the host. Clones share the same state.
 #[derive(Clone)]
 pub struct Host {
     shared: Arc<NodeState>,
+    pub(crate) proxy: Arc<Proxy>,
     disk: DiskProbe,
     foreign_files: ForeignFiles,
     state: Arc<Mutex<State>>,
@@ -263,16 +274,12 @@ impl Host {
         if assignments.term == 0 {
             end_earlier_cluster(&options.classes).await;
         }
-        let crash_histories = CrashHistories {
-            directory: options.data_dir.join("history"),
-            boot: options.boot_id.clone(),
-        };
-        crash_histories.sweep();
+        let crash_histories = open_crash_histories(&options);
         let (low, low_disk) = watch::channel(false);
         let homes = open_homes(&options).await;
         let foreign_files = watch_foreign_files(&options);
         let installed = versions::find(&options.runtimes);
-        let context: NodeContext = NodeContext {
+        let mut context = NodeContext {
             cluster: options.cluster,
             node: options.node,
             node_name: options.node_name,
@@ -283,10 +290,13 @@ impl Host {
             entry_port: options.entry_port,
             agent_ports: options.agent_ports,
             has_swap: options.memory.usable_swap().is_ok(),
+            has_port_filter: false,
         };
         let parents = options.classes.iter().map(|class| &class.group);
+        let separation = Separation::start(&context, assignments.all(), parents);
+        context.has_port_filter = separation.is_ok();
         let shared = Arc::new(NodeState {
-            separation: Separation::start(&context, assignments.all(), parents),
+            separation,
             context,
             start_queue: Arc::new(StartQueue::new(
                 options.starts_at_once.max(1),
@@ -306,11 +316,13 @@ impl Host {
             secrets: SecretFiles::open(Path::new(SECRETS)),
             file_sets: FileSets { directory: options.data_dir.join("host/files") },
         });
+        let proxy = Arc::new(Proxy::new(shared.clone(), &assignments));
         let (agents, tasks) = (BTreeMap::new(), Default::default());
         let state =
             State { epoch: Epoch(0), assignments, ledger, agents, is_shutting_down: false, tasks };
         let host = Self {
             shared,
+            proxy,
             disk: options.disk,
             foreign_files,
             state: Arc::new(Mutex::new(state)),
@@ -323,10 +335,15 @@ impl Host {
             certificates_ended: watch::Sender::new(options.certificates_ended),
             installed: watch::channel(installed).0,
         };
-        host.check_homes().await;
-        host.adopt_classes().await?;
-        host.start_chores();
-        Ok(host)
+        host.begin().await
+    }
+
+    /// Checks the HOMEs, adopts the running agents, and starts the node's own tasks.
+    async fn begin(self) -> Result<Self, AssignError> {
+        self.check_homes().await;
+        self.adopt_classes().await?;
+        self.start_chores();
+        Ok(self)
     }
 
     /// Takes over the agents that an earlier daemon has left running.
@@ -586,6 +603,7 @@ impl Host {
             }
         }
         state.record(&request, &self.disk)?;
+        self.proxy.follow(&state.assignments);
         if request.complete || !request.file_sets.is_empty() {
             let sets = state.assignments.agents.values().flat_map(|it| &it.file_sets);
             self.shared.file_sets.keep_only(&sets.map(String::as_str).collect());

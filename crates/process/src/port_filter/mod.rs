@@ -2,7 +2,8 @@
 //!
 //! # Problem
 //! An address does not name the owner of a listener, because the kernel chooses many ports.
-//! Landlock checks only TCP, and only from Linux 6.7 on.
+//! Landlock checks only TCP, and only from Linux 6.7 on. It also needs a rule for each port, which
+//! is too much for the 28,000 ephemeral ports that an agent may bind.
 //!
 //! # Choice
 //! eBPF programs on the parent group of the agents share a table with an entry for each agent. The
@@ -10,6 +11,7 @@
 //! found the receiving socket, and drops the packet unless the socket's owner admits the sender. A
 //! third program checks each `bind`. ADR 0030 gives the reasons.
 
+mod ephemeral;
 mod programs;
 
 use std::{io, os::fd::OwnedFd};
@@ -90,9 +92,14 @@ impl PortFilter {
         let tagger: OwnedFd = EGRESS.load(NAME, &programs::tag_packet())?;
         let admit: OwnedFd = INGRESS.load(NAME, &programs::admit_packet(agents.fd()))?;
         let mut checks: Vec<(Hook, OwnedFd)> = vec![(INGRESS, admit)];
+        let rules = programs::BindRules {
+            entry_port,
+            ephemeral: ephemeral::ports()?,
+            limits_all_tcp: crate::sandbox::has_port_rules(),
+        };
         for hook in BIND_HOOKS {
             let load = |sets_error: bool| {
-                hook.load(NAME, &programs::check_bind(agents.fd(), entry_port, sets_error))
+                hook.load(NAME, &programs::check_bind(agents.fd(), &rules, sets_error))
             };
             // Before Linux 6.1, the program cannot choose the error, which is then `EPERM`.
             checks.push((hook, load(true).or_else(|_| load(false))?));

@@ -3,7 +3,7 @@
 //! A call takes its arguments in the registers 1 and 2, returns register 0, and preserves only the
 //! registers 6 to 9. Register 1 has the program's context at the start.
 
-use std::{mem::offset_of, os::fd::RawFd};
+use std::{mem::offset_of, ops::RangeInclusive, os::fd::RawFd};
 
 use fleet_types::limits::PORT_BLOCK_MAX;
 
@@ -82,6 +82,7 @@ enum Label {
     Listener,
     KnownAudience,
     CheckSender,
+    CheckPort,
     Refuse,
     Fail,
     Allow,
@@ -233,11 +234,21 @@ pub(super) fn admit_packet(table: RawFd) -> Vec<Instruction> {
     program.refuse_the_rest()
 }
 
-/// Lets no agent bind `entry_port`, and a separated agent only port 0 and its own ports.
+/// The facts about a node from which the allowed ports follow.
+pub(super) struct BindRules {
+    /// Port of the listener for models.
+    pub(super) entry_port: u16,
+    /// Ports that the kernel could give an agent.
+    pub(super) ephemeral: Vec<RangeInclusive<u16>>,
+    /// True if TCP is limited for agents that are not separated, too, as Landlock would do here.
+    pub(super) limits_all_tcp: bool,
+}
+
+/// Lets no agent bind the entry port, and a separated agent only its own and ephemeral ports.
 ///
 /// With `sets_error`, TCP fails with `EACCES`, as under Landlock. UDP fails with `EADDRINUSE`, so
 /// that a resolver that tries random ports can fall back to port 0.
-pub(super) fn check_bind(table: RawFd, entry_port: u16, sets_error: bool) -> Vec<Instruction> {
+pub(super) fn check_bind(table: RawFd, rules: &BindRules, sets_error: bool) -> Vec<Instruction> {
     const TYPE: u8 = 6;
     const PORT: u8 = 7;
     const AGENT: u8 = 8;
@@ -246,10 +257,20 @@ pub(super) fn check_bind(table: RawFd, entry_port: u16, sets_error: bool) -> Vec
     program.memory(LOAD_32, PORT, 1, BIND_PORT);
     program.constant(FROM_BIG_ENDIAN, PORT, 16);
     program.jump_if(PORT, EQUAL, 0, Label::Allow);
-    program.jump_if(PORT, EQUAL, entry_port.into(), Label::Refuse);
+    program.jump_if(PORT, EQUAL, rules.entry_port.into(), Label::Refuse);
     program.tag_from(GET_CURRENT_UID_GID);
     program.look_up(table, AGENT);
+    if rules.limits_all_tcp {
+        program.jump_if(TYPE, EQUAL, libc::SOCK_STREAM, Label::CheckPort);
+    }
     program.allow_unless_separated(AGENT);
+    program.label(Label::CheckPort);
+    for range in &rules.ephemeral {
+        let first = i32::from(*range.start());
+        program.registers(COPY, 1, PORT);
+        program.constant(ADD, 1, -first);
+        program.jump_if(1, LESS, i32::from(*range.end()) - first + 1, Label::Allow);
+    }
     program.number_in_block(PORT, AGENT);
     program.memory(LOAD_16, 1, AGENT, offset_of!(PortRules, port_count));
     program.jump_if_registers(PORT, LESS, 1, Label::Allow);

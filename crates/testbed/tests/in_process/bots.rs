@@ -29,6 +29,7 @@ fleets:
     agents:
       a:
         runtime: nanobot
+        model: main/m
         #agent
         bot:
           persona: {from: soul.md}
@@ -99,6 +100,7 @@ fn host() -> NodeContext {
         log_bytes_max: 0,
         entry_port: 1,
         agent_ports: PortRange::new(10_240, 30_000).unwrap(),
+        has_port_filter: true,
         has_swap: false,
     }
 }
@@ -212,6 +214,8 @@ fn each_mistake_in_a_bot_is_named() {
             ("audience: everyone", "allow: [shel]", "`shel` is unknown"),
             ("audience: everyone", "guest_messages_per_day: 0", "would answer no guest"),
             ("audience: everyone", "guest_messages_per_day: 1000001", "at most 1000000"),
+            ("audience: everyone", "forget_after: 30", "from 1 hour to 100 years, like 30d"),
+            ("audience: everyone", "forget_after: 3 months", "is not possible here"),
             ("{from: soul.md}", "soul.md", "looks like a path"),
             ("{from: soul.md}", "", "persona is empty"),
             ("{from: soul.md}", &"a".repeat(16_385), "at most 16384"),
@@ -229,6 +233,8 @@ fn each_mistake_in_a_bot_is_named() {
             assert_refused(bed, &MANIFEST.replace(old, new), words).await;
         }
         let private = MANIFEST.replace("everyone", "me");
+        assert_refused(bed, &MANIFEST.replace("#agent", "count: 2"), "its own token").await;
+        assert_refused(bed, &MANIFEST.replace("model: main/m", ""), "without a model").await;
         assert_refused(bed, &private.replace(", me: 4711", ""), "would answer nobody").await;
         assert_refused(bed, &private.replace("me: 4711", "invited: 1"), "has no effect").await;
     });
@@ -273,6 +279,11 @@ fn the_status_hints_at_guests_who_share_a_shell_until_the_agent_has_a_bot() {
         let hint = within(30, "the hint", find).await;
         assert_eq!(hint.severity(), v1::problem::Severity::Hint);
         assert!(hint.message.contains("write to f/a, and they share a shell"), "{}", hint.message);
+        // The command line of 0.4.0 would exit with 6.
+        let mut older = v1::cluster_service_client::ClusterServiceClient::new(bed.admin());
+        let answer = older.get_cluster_status(v1::GetClusterStatusRequest::default()).await;
+        let problems = answer.unwrap().into_inner().status.unwrap().problems;
+        assert!(problems.iter().all(|it| it.reason != hint.reason));
         start(bed).await;
         within(60, "the end of the hint", async || find().await.is_none().then_some(())).await;
     });
