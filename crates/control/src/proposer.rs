@@ -31,6 +31,8 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
+use crate::places::{Place, Places};
+
 use fleet_proto::{
     error::{from_rejection_in, status},
     resource,
@@ -62,6 +64,8 @@ tokio::task_local! {
     pub static AUDIT: RefCell<Option<AuditNote>>;
     /// Says whether an admin has made the call that this task answers.
     pub(crate) static BY_ADMIN: bool;
+    /// The fleet whose grant or agent has made the call that this task answers.
+    pub(crate) static OF_FLEET: Option<fleet_types::FleetName>;
 }
 
 /// Returns whether this task answers the call of an admin.
@@ -91,6 +95,8 @@ struct Job {
     reply: oneshot::Sender<Result<Outcome, Status>>,
     audit: Option<Box<AuditNote>>,
     by_admin: bool,
+    /// Counts the command against the share of its fleet, also after its caller has hung up.
+    _place: Option<Place>,
 }
 
 /// A handle to the proposer. Clones share it.
@@ -101,6 +107,8 @@ pub struct Proposer {
     /// time of each call.
     term: Option<u64>,
     jobs: mpsc::Sender<Job>,
+    /// The part of the queue for the callers of fleets. The rest stays free for the cluster.
+    places: Places,
 }
 
 /// Returns the status for a call that this node cannot serve because it does not lead.
@@ -151,7 +159,7 @@ impl Proposer {
     pub fn start(raft: Node) -> Self {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
         tokio::spawn(run(raft.clone(), queue));
-        Self { raft, term: None, jobs }
+        Self { raft, term: None, jobs, places: Places::new(WAITING_MAX / 2) }
     }
 
     /// Returns a handle for decisions of a term. Its commands are refused once the term is over.
@@ -184,11 +192,16 @@ impl Proposer {
         let (reply, answer) = oneshot::channel();
         let term = self.term.unwrap_or_else(|| self.raft.status().term);
         let audit = AUDIT.try_with(|note| note.borrow().clone()).ok().flatten().map(Box::new);
-        let job: Job = Job { term, request, bytes, build, reply, audit, by_admin: is_by_admin() };
-        self.jobs.try_send(job).map_err(|_| {
+        let overloaded = || {
             let message = "too many calls wait to be committed; try again";
             status(Code::Unavailable, "OVERLOADED", message, &[])
-        })?;
+        };
+        let fleet = OF_FLEET.try_with(Clone::clone).ok().flatten();
+        let place =
+            fleet.map(|it| self.places.take(Some(&it)).ok_or_else(overloaded)).transpose()?;
+        let by_admin = is_by_admin();
+        let job = Job { term, request, bytes, build, reply, audit, by_admin, _place: place };
+        self.jobs.try_send(job).map_err(|_| overloaded())?;
         let answer = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
             let why = format!("no majority of the voters stored the command within {PATIENCE:?}");
             failed(&ProposeError::Unknown(why))

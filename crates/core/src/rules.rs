@@ -171,6 +171,28 @@ pub const RULES_OF_REPLACEMENTS: u32 = 11;
 /// First version that stores the settings of bots, and whose hosts protect their guests.
 pub const RULES_OF_BOTS: u32 = 11;
 
+/// First version with invitations, further rights of grants, edits by owners, suspensions,
+/// currencies, and notifiers of single fleets.
+pub const RULES_OF_HOSTING: u32 = 11;
+
+/// First version that stores the setup of agents, and whose probes may have a start timeout.
+pub const RULES_OF_SETUP: u32 = 11;
+
+/// First version that stores `allowed_hosts`, and whose nodes have a proxy for them.
+pub const RULES_OF_ALLOWED_HOSTS: u32 = 11;
+
+/// First version that stores routes to any HTTP API, and whose hosts serve them.
+pub const RULES_OF_PLAIN_ROUTES: u32 = 11;
+
+/// First version in which each fleet has a share of the cluster's pools.
+pub const RULES_OF_SHARES: u32 = 11;
+
+/// First version in which a purge goes on while agents on a dead node have not stopped.
+pub(crate) const RULES_OF_EARLY_PURGES: u32 = 11;
+
+/// First version that stores the cluster's domain, and the logins of people.
+pub const RULES_OF_DOMAINS: u32 = 11;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -93,6 +93,12 @@ hex_id!(TokenId, "token id", 12, "12 hexadecimal digits", "The public part of a 
 pub struct RequestId(String);
 
 impl RequestId {
+    /// Returns the fleet of a key of the form `@FLEET/KEY`, under which the cluster remembers the
+    /// requests of a fleet's grants.
+    pub fn fleet(&self) -> Option<crate::FleetName> {
+        self.0.strip_prefix('@')?.split_once('/')?.0.parse().ok()
+    }
+
     /// Returns the key as text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -8,6 +8,7 @@
 extern crate alloc;
 
 mod address;
+mod allowed_hosts;
 mod calendar;
 mod class;
 mod descent;
@@ -23,12 +24,14 @@ mod port;
 mod principal;
 mod resources;
 mod session;
+pub mod share;
 mod task;
 mod time;
 pub mod units;
 mod version;
 
 pub use address::{Host, HostPort, InvalidAddress};
+pub use allowed_hosts::{HostList, HostPattern};
 pub use calendar::{InvalidDate, Month};
 pub use class::{AgentClass, UnknownClass};
 pub use descent::{Descent, Fetch, Owner, Standing, Start};

@@ -106,6 +106,10 @@ pub const TOKEN_TTL_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 pub const TOKEN_USES_MAX: u32 = 1_000;
 /// Maximum size of a port block, in ports.
 pub const PORT_BLOCK_MAX: u16 = 1_024;
+/// Largest port block of a built-in runtime, in ports.
+pub const PORT_BLOCK_USUAL: u16 = 16;
+/// Most ports in larger blocks that a deployer may give the agents of a fleet with bounds.
+pub const FLEET_LARGE_BLOCK_PORTS_MAX: usize = 2_048;
 /// Allowed lengths of the lease of a held node, in milliseconds: ten seconds to one hour.
 pub const HOLD_MS: core::ops::RangeInclusive<u64> = 10_000..=3_600_000;
 /// Allowed priorities of agents.
@@ -195,6 +199,14 @@ pub const ROUTE_TEXT_BYTES_MAX: usize = 512;
 pub const MODEL_REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of calls to models that one agent has open.
 pub const MODEL_CALLS_MAX: usize = 128;
+/// Most entries of one `allowed_hosts`.
+pub const ALLOWED_HOSTS_MAX: usize = 128;
+/// Most refused hosts that a node remembers for one agent.
+pub const REFUSED_HOSTS_MAX: usize = 64;
+/// Most open connections of one agent through the proxy of its node.
+pub const AGENT_PROXY_CONNECTIONS_MAX: usize = 256;
+/// Open connections through the proxy of one node from which on only small fleets get more.
+pub const PROXY_CONNECTIONS_MAX: usize = 8_192;
 /// Maximum number of fallbacks of a route.
 pub const ROUTE_FALLBACKS_MAX: usize = 4;
 /// Maximum number of a route's allowed models, of its headers, and of its query parameters.
@@ -221,8 +233,22 @@ pub const USAGE_LINES_MAX: usize = 128;
 pub const USAGE_ROWS_MAX: usize = 1_000;
 /// Maximum number of prices of a fleet.
 pub const PRICES_MAX: usize = 256;
+/// Maximum number of sessions of one grant with a login. A further one ends the oldest.
+pub const LOGIN_SESSIONS_MAX: usize = 256;
+/// Maximum number of sessions of one person in one grant.
+pub const PERSON_SESSIONS_MAX: usize = 8;
 /// Maximum number of notifiers.
 pub const NOTIFIERS_MAX: usize = 32;
+/// Maximum number of notifiers of one fleet. They do not count towards [`NOTIFIERS_MAX`].
+pub const NOTIFIERS_PER_FLEET_MAX: usize = 4;
+/// Maximum number of the notifiers of all fleets together.
+pub const FLEET_NOTIFIERS_MAX: usize = 500;
+/// Maximum length of an operator's text for an owner, in bytes.
+pub const NOTICE_BYTES_MAX: usize = 500;
+/// Maximum length of a token or a password in the form of a bot, in bytes.
+pub const CHANNEL_CREDENTIAL_BYTES_MAX: usize = 1_024;
+/// Time for which an invitation can be accepted, in days.
+pub const INVITATION_DAYS: u64 = 7;
 /// Maximum length of the address of a notifier, in bytes.
 pub const NOTIFIER_URL_BYTES_MAX: usize = 2_048;
 /// Maximum number of open streams of `Watch`.
@@ -324,3 +350,8 @@ pub const INVITED_MAX: usize = 256;
 pub const BOT_WORD_BYTES_MAX: usize = 255;
 /// Highest limit for the messages of one guest on one day.
 pub const GUEST_MESSAGES_MAX: u32 = 1_000_000;
+
+/// Time for which the setup of an agent may run unless the agent states a timeout, in seconds.
+pub const SETUP_TIMEOUT_S: u32 = 1_800;
+/// Longest timeout that an agent may state for its setup or its start, in seconds.
+pub const START_TIMEOUT_S_MAX: u32 = 21_600;

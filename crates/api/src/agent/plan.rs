@@ -174,6 +174,14 @@ fn check_planned(
     op.fleets
         .iter()
         .try_for_each(|it| check_allowed(state, &Operation::CreateFleet(it.clone())))?;
+    if !fleet_control::proposer::is_by_admin()
+        && state.rules() >= fleet_core::rules::RULES_OF_SHARES
+    {
+        fleet_core::commands::check_port_share(state, &Operation::CreateAll(op.clone()))?;
+    }
+    if op.agents.iter().any(|(fleet, _)| state.suspension(fleet).is_some()) {
+        fleet_core::commands::check_not_suspended(state, &Operation::CreateAll(op.clone()))?;
+    }
     // An update that states no bounds keeps the present bounds.
     let bounded = defaults.iter().filter(|(_, it)| it.models.bounds.is_some());
     op.check_with(state, bounded.map(|(name, it)| (name, &it.models)).collect())

@@ -1,6 +1,8 @@
 //! A person or a program whose credential the gate has checked.
 
-use fleet_core::model::{Grant, GrantRole};
+use std::collections::BTreeSet;
+
+use fleet_core::model::{Grant, GrantRole, Right, fleet_in};
 use fleet_types::{AgentId, FleetName, NodeName};
 use tonic::{Request, Status};
 
@@ -37,6 +39,13 @@ impl Caller {
         }
     }
 
+    /// Returns the name, and after a login also the person, such as `staff:ana@example.com`.
+    pub fn name_with_person(&self) -> String {
+        let Self::Grant(grant) = self else { return self.name() };
+        let session = grant.session(&grant.secret_sha256);
+        session.map_or_else(|| self.name(), |it| format!("{}:{}", grant.name, it.person))
+    }
+
     /// Returns the role whose rights the caller has.
     pub fn role(&self) -> GrantRole {
         match self {
@@ -46,6 +55,13 @@ impl Caller {
         }
     }
 
+    /// Returns whether the caller has a right beyond its role. An admin has all rights, because it
+    /// could give itself any grant.
+    pub fn may(&self, right: Right) -> bool {
+        self.role() == GrantRole::Admin
+            || matches!(self, Self::Grant(it) if it.may.contains(&right))
+    }
+
     /// Returns the fleets to which the caller is limited; empty for the whole cluster.
     pub(crate) fn fleets(&self) -> &[FleetName] {
         match self {
@@ -53,6 +69,19 @@ impl Caller {
             Self::Grant(grant) => &grant.fleets,
             Self::Agent(agent) => std::slice::from_ref(&agent.fleet),
         }
+    }
+
+    /// Returns the fleet against whose shares the caller's open calls count; none for a caller of
+    /// the whole cluster.
+    pub fn first_fleet(&self) -> Option<&FleetName> {
+        self.fleets().first()
+    }
+
+    /// Like [`Caller::first_fleet`], but prefers a fleet in the resource names of a request.
+    pub(super) fn fleet_among(&self, subjects: &BTreeSet<String>) -> Option<&FleetName> {
+        let mut named = subjects.iter().filter_map(|name| fleet_in(name));
+        let own = named.find_map(|id| self.fleets().iter().find(|it| it.as_str() == id));
+        own.or(self.first_fleet())
     }
 
     /// Returns whether the caller's rights are limited to some fleets.

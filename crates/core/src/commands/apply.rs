@@ -13,7 +13,7 @@ use crate::{
     },
     model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
-    rules::{RULES, RULES_OF_REQUEST_TIMES, RULES_OF_REVERSALS},
+    rules::{RULES, RULES_OF_REQUEST_TIMES, RULES_OF_REVERSALS, RULES_OF_SHARES},
     state::State,
 };
 
@@ -68,8 +68,12 @@ pub fn apply_by(
         };
     }
     commands::check_not_purging(state, &command.operation)?;
+    commands::check_not_suspended(state, &command.operation)?;
     if !command.by_admin {
         commands::check_authority(state, &command.operation)?;
+        if rules >= RULES_OF_SHARES {
+            commands::check_port_share(state, &command.operation)?;
+        }
     }
     state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };

@@ -18,11 +18,20 @@ fn refuse(fleet: &FleetName, action: impl Into<String>) -> Result<(), Rejection>
     Err(FleetRejection::NeedsAdmin(action.into()).of(fleet))
 }
 
-fn is_bounded(state: &State, fleet: &FleetName) -> bool {
+pub(super) fn is_bounded(state: &State, fleet: &FleetName) -> bool {
     state.tenancy(fleet).is_some_and(|it| it.is_bounded)
 }
 
+/// A plain route sends any request from the daemon, which reaches the listeners of all fleets.
+fn check_plain_routes(fleet: &FleetName, old: &Models, new: &Models) -> Result<(), Rejection> {
+    match new.plain_routes().find(|(name, route)| old.routes.get(*name) != Some(*route)) {
+        Some((name, _)) => Err(FleetRejection::PlainRoute(name.as_str().into()).of(fleet)),
+        None => Ok(()),
+    }
+}
+
 fn check_create(state: &State, op: &CreateFleet) -> Result<(), Rejection> {
+    check_plain_routes(&op.fleet, &Models::default(), &op.models)?;
     if op.models.bounds.is_some() {
         return refuse(&op.fleet, "state `bounds`");
     }
@@ -33,13 +42,14 @@ fn check_create(state: &State, op: &CreateFleet) -> Result<(), Rejection> {
 }
 
 fn check_models(fleet: &FleetName, old: &Models, new: &Models) -> Result<(), Rejection> {
+    check_plain_routes(fleet, old, new)?;
     if old.bounds.is_none() && new.bounds.is_none() {
         return Ok(());
     }
     // Name the fields that deployers keep, so that any later field is reserved.
     let new: Models = Models {
         callers: old.callers.clone(),
-        defaults: old.defaults,
+        defaults: old.defaults.clone(),
         repeats_chats: old.repeats_chats,
         ..new.clone()
     };

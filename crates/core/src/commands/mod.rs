@@ -29,6 +29,7 @@ pub(crate) mod delete_agents;
 pub(crate) mod delete_fleet;
 pub(crate) mod delete_secret;
 pub(crate) mod edit;
+mod edit_bot;
 pub(crate) mod evict_agents;
 pub(crate) mod fence_node;
 pub(crate) mod hold_node;
@@ -65,18 +66,21 @@ pub(crate) mod set_placement_policy;
 pub(crate) mod set_role;
 pub(crate) mod set_schedulable;
 pub(crate) mod set_secret;
+mod shares;
 pub(crate) mod shut_down_node;
 pub(crate) mod single_change;
+mod site;
 pub(crate) mod steer_change;
 pub(crate) mod steer_tasks;
 pub(crate) mod store_bundles;
 pub(crate) mod submit_tasks;
+mod suspension;
 mod waits;
 pub(crate) mod webhooks;
 mod weight;
 
 pub use accept_home::AcceptHome;
-pub use access::{CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
+pub use access::{AcceptInvitation, CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
 pub use admission::Admission;
 pub use admit_node::AdmitNode;
 pub use apply::{
@@ -98,6 +102,7 @@ pub use delete_agent::DeleteAgent;
 pub use delete_agents::DeleteAgents;
 pub use delete_fleet::DeleteFleet;
 pub use delete_secret::DeleteSecret;
+pub use edit_bot::EditBot;
 pub use evict_agents::{EvictAgents, Eviction};
 pub use fence_node::FenceNode;
 pub use hold_node::{HoldChange, HoldNode};
@@ -134,11 +139,14 @@ pub use set_placement_policy::SetPlacementPolicy;
 pub use set_role::SetRole;
 pub use set_schedulable::SetSchedulable;
 pub use set_secret::SetSecret;
+pub use shares::check_port_share;
 pub use shut_down_node::ShutDownNode;
+pub use site::{SetLoginSession, SetSite};
 pub use steer_change::{ChangeStep, SteerChange};
 pub use steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks};
 pub use store_bundles::StoreBundles;
 pub use submit_tasks::SubmitTasks;
+pub use suspension::{SetSuspension, check_not_suspended};
 pub use webhooks::{CountWebhooks, RemoveWebhook, StoreWebhook};
 
 /// The operations. Each has a file of its own in this folder.
@@ -251,6 +259,10 @@ pub enum Operation {
     SeparateFleets(SeparateFleets),
     /// Switches behaviours of release 0.3.0 on or off.
     SetCompatibility(SetCompatibility),
+    /// See [`SetSite`].
+    SetSite(SetSite),
+    /// See [`SetLoginSession`].
+    SetLoginSession(SetLoginSession),
     /// Changes nothing but the audit.
     RecordAccess(RecordAccess),
     /// Records the tokens that agents have used.
@@ -297,6 +309,12 @@ pub enum Operation {
     ContinuePurge(ContinuePurge),
     /// See [`ConfirmFleetPurged`].
     ConfirmFleetPurged(ConfirmFleetPurged),
+    /// See [`AcceptInvitation`].
+    AcceptInvitation(AcceptInvitation),
+    /// See [`EditBot`].
+    EditBot(EditBot),
+    /// See [`SetSuspension`].
+    SetSuspension(SetSuspension),
 }
 
 impl Operation {
@@ -362,6 +380,8 @@ impl Operation {
             Self::EndCertificates(op) => op,
             Self::SeparateFleets(op) => op,
             Self::SetCompatibility(op) => op,
+            Self::SetSite(op) => op,
+            Self::SetLoginSession(op) => op,
             Self::RecordAccess(op) => op,
             Self::RecordUsage(op) => op,
             Self::CreateNotifier(op) => op,
@@ -385,6 +405,9 @@ impl Operation {
             Self::PurgeFleet(op) => op,
             Self::ContinuePurge(op) => op,
             Self::ConfirmFleetPurged(op) => op,
+            Self::AcceptInvitation(op) => op,
+            Self::EditBot(op) => op,
+            Self::SetSuspension(op) => op,
         }
     }
 }

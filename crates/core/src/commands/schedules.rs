@@ -2,10 +2,10 @@
 
 use alloc::string::String;
 
-use fleet_types::{Revision, ScheduleName, Timestamp, limits::SCHEDULES_MAX};
+use fleet_types::{Revision, ScheduleName, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome, SubmitTasks},
+    commands::{Apply, Context, Outcome, SubmitTasks, shares},
     model::{Schedule, ScheduleKey, ScheduleTerms, Task},
     rejection::{Rejection, TaskRejection},
     rules::RULES_OF_TASKS,
@@ -56,10 +56,11 @@ impl Apply for SetSchedule {
                 schedule.last = old.last.filter(|_| old.skip_reason.is_empty());
                 schedule.last_task = old.last_task;
             }
-            None if state.schedules().len() >= SCHEDULES_MAX => {
-                return Err(Rejection::LimitReached { what: "schedules", limit: SCHEDULES_MAX });
+            None => {
+                let all = state.schedules();
+                let own = || all.keys().filter(|(of, _)| of == fleet).count() + 1;
+                shares::SCHEDULES.check(state, context.rules, fleet, all.len() + 1, own)?;
             }
-            None => {}
         }
         state.put_schedule(schedule);
         Ok(Outcome::Done(context.revision))

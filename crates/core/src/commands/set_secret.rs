@@ -7,13 +7,10 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use fleet_types::{
-    FleetName, SecretName,
-    limits::{FLEET_SECRETS_BYTES_MAX, SECRETS_MAX},
-};
+use fleet_types::{FleetName, SecretName, limits::FLEET_SECRETS_BYTES_MAX};
 
 use crate::{
-    commands::{Apply, Context, Outcome, edit::Edit, single_change},
+    commands::{Apply, Context, Outcome, edit::Edit, shares, single_change},
     model::Secret,
     rejection::Rejection,
     rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
@@ -46,7 +43,7 @@ pub struct SetSecret {
 }
 
 impl SetSecret {
-    fn check(&self, state: &State, rules: u32) -> Result<(), Rejection> {
+    pub(super) fn check(&self, state: &State, rules: u32) -> Result<(), Rejection> {
         if self.is_stored {
             let known = state.secret(&self.fleet, &self.name);
             let (fleet, name) = (self.fleet.clone(), self.name.clone());
@@ -59,8 +56,9 @@ impl SetSecret {
         if self.version != version + 1 {
             return Err(Rejection::SecretChanged { fleet, name });
         }
-        if version == 0 && state.secrets().len() >= SECRETS_MAX {
-            return Err(Rejection::LimitReached { what: "secrets", limit: SECRETS_MAX });
+        if version == 0 {
+            let own = || state.fleet_secrets(&fleet).count() + 1;
+            shares::SECRETS.check(state, rules, &fleet, state.secrets().len() + 1, own)?;
         }
         let others = state.fleet_secrets(&fleet).filter(|secret| secret.name != name);
         let added = if rules >= RULES_OF_AGENT_SECRETS { TAG_BYTES } else { 0 };
@@ -74,7 +72,12 @@ impl SetSecret {
     }
 
     /// Returns the secret with its new value, and with the earlier values that `draft` still needs.
-    fn secret(&self, state: &State, draft: Option<&FleetDraft<'_>>, context: Context) -> Secret {
+    pub(super) fn secret(
+        &self,
+        state: &State,
+        draft: Option<&FleetDraft<'_>>,
+        context: Context,
+    ) -> Secret {
         let settings = draft.iter().flat_map(|draft| draft.rollouts.settings.values());
         let used: BTreeSet<&u64> =
             settings.filter_map(|it| it.secret_values.get(&self.name)).collect();

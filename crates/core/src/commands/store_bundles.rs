@@ -3,12 +3,10 @@
 //! The command also removes the bundles that nothing refers to any more, so that their number does
 //! not grow with the number of changes.
 
-use alloc::vec::Vec;
-
-use fleet_types::limits::BUNDLES_BYTES_MAX;
+use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    commands::{Apply, Context, Outcome},
+    commands::{Apply, Context, Outcome, shares},
     model::Bundle,
     rejection::Rejection,
     rules::RULES_OF_BUNDLES,
@@ -32,9 +30,11 @@ impl Apply for StoreBundles {
         let is_kept = |it: &&Bundle| !unused.contains(&(it.fleet.clone(), it.digest.clone()));
         let is_new = |it: &&Bundle| state.bundle(&it.fleet, &it.digest).filter(is_kept).is_none();
         let all = state.bundles().filter(is_kept).chain(self.bundles.iter().filter(is_new));
-        if all.map(Bundle::bytes).sum::<usize>() > BUNDLES_BYTES_MAX {
-            let what = "bytes of files in all fleets";
-            return Err(Rejection::LimitReached { what, limit: BUNDLES_BYTES_MAX });
+        let mut bytes = BTreeMap::new();
+        all.for_each(|bundle| *bytes.entry(&bundle.fleet).or_insert(0) += bundle.bytes());
+        let total: usize = bytes.values().sum();
+        for Bundle { fleet, .. } in self.bundles.iter().filter(is_new) {
+            shares::FILES.check(state, context.rules, fleet, total, || bytes[fleet])?;
         }
         unused.iter().for_each(|key| state.remove_bundle(key));
         for bundle in &self.bundles {

@@ -22,14 +22,31 @@ pub enum FleetRejection {
         /// The excess and the way out, in words.
         excess: String,
     },
+    /// The fleet would have more than its share of a pool of the cluster.
+    ShareUsed {
+        /// Name of the things in the pool, in the plural.
+        what: &'static str,
+        /// The share.
+        most: usize,
+        /// The way out, in words.
+        advice: &'static str,
+    },
     /// Only an admin may take this action, which is given in words.
     NeedsAdmin(String),
+    /// The caller is no admin, and has added or changed this plain route.
+    PlainRoute(String),
     /// An agent would get this key of a route.
     KeyExposed(String),
     /// The fleet is being purged.
     Purging,
     /// The fleet has this number of agents, and the caller of a purge expects another number.
     AgentCount(usize),
+    /// The fleet is suspended, with this text for its owner.
+    Suspended(String),
+    /// The unfinished change with this number has a part that an owner's edit writes.
+    ChangeInTheWay(u64),
+    /// An owner may not make this edit, which is given in words.
+    EditRefused(&'static str),
 }
 
 impl FleetRejection {
@@ -46,10 +63,15 @@ impl FleetRejection {
     pub(super) fn code(&self) -> (Kind, &'static str) {
         match self {
             Self::Exceeded { .. } => (Kind::ResourceExhausted, "BOUND_EXCEEDED"),
+            Self::ShareUsed { .. } => (Kind::ResourceExhausted, "LIMIT_REACHED"),
             Self::NeedsAdmin(_) => (Kind::PermissionDenied, "BOUND_NEEDS_ADMIN"),
+            Self::PlainRoute(_) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::KeyExposed(_) => (Kind::FailedPrecondition, "BOUND_KEY_EXPOSED"),
             Self::Purging => (Kind::FailedPrecondition, "FLEET_PURGING"),
             Self::AgentCount(_) => (Kind::FailedPrecondition, "FLEET_NOT_EMPTY"),
+            Self::Suspended(_) => (Kind::FailedPrecondition, "FLEET_SUSPENDED"),
+            Self::ChangeInTheWay(_) => (Kind::FailedPrecondition, "CHANGE_IN_THE_WAY"),
+            Self::EditRefused(_) => (Kind::PermissionDenied, "EDIT_NOT_ALLOWED"),
         }
     }
 
@@ -59,9 +81,16 @@ impl FleetRejection {
                 "`bounds.{bound}` of fleet {fleet} is {most}, and {excess}, or let an admin widen \
                  the bound"
             ),
+            Self::ShareUsed { what, most, advice } => {
+                format!("fleet {fleet} has bounds, so its share of the {what} is {most}: {advice}")
+            }
             Self::NeedsAdmin(action) => {
                 format!("only an admin may {action}, because of the bounds of fleet {fleet}")
             }
+            Self::PlainRoute(name) => format!(
+                "only an admin may set the route {name} of fleet {fleet}, because `api: http` can \
+                 reach every server that the node reaches"
+            ),
             Self::KeyExposed(key) => format!(
                 "the secret {key} is or was the key of a route, so the bounds of fleet {fleet} \
                  keep it from agents: take {key} out of `secrets`, and let that change finish"
@@ -70,6 +99,20 @@ impl FleetRejection {
                 "fleet {fleet} is being purged; its name is free once every node has erased its \
                  files or is removed: `fleet-cluster fleet delete {fleet} --purge` names the nodes"
             ),
+            Self::Suspended(text) => {
+                let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
+                format!(
+                    "fleet {fleet} is suspended{text}, so no agent starts until an admin runs \
+                     `fleet-cluster fleet resume {fleet}`"
+                )
+            }
+            Self::ChangeInTheWay(number) => format!(
+                "the operator's change {number} of fleet {fleet} concerns this bot, and is not \
+                 finished: try again later, or ask the operator"
+            ),
+            Self::EditRefused(edit) => {
+                format!("an edit cannot {edit}: ask the operator of fleet {fleet}")
+            }
             Self::AgentCount(count) => format!(
                 "fleet {fleet} has agents: to erase them, repeat the command with --with-agents \
                  {count}. Nothing was deleted"

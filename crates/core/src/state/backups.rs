@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use fleet_types::{AgentId, Revision};
+use fleet_types::{AgentId, Revision, share};
 
 use crate::{model::Backups, state::State};
 
@@ -23,9 +23,11 @@ impl State {
 
     /// Notes that the next backup must not take over the HOME of a name from the previous backup.
     pub(crate) fn purge_from_backups(&mut self, agent: &AgentId, revision: Revision) {
-        if let Some(backups) = self.tables.backups.get_mut(&())
-            && backups.purged.len() < PURGED_MAX
-        {
+        let has_shares = self.has_shares();
+        let Some(backups) = self.tables.backups.get_mut(&()) else { return };
+        let total = backups.purged.len() + 1;
+        let own = || backups.purged.keys().filter(|it| it.fleet == agent.fleet).count() + 1;
+        if total <= PURGED_MAX || has_shares && share::has_room(PURGED_MAX, total, own()) {
             backups.purged.insert(agent.clone(), revision);
             backups.revision = revision;
         }

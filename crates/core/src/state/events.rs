@@ -9,8 +9,30 @@ use fleet_types::{AgentId, Generation, NodeId, Timestamp, limits::EVENTS_MAX};
 
 use crate::{
     model::{Event, EventGroup, EventKind, Outage},
-    state::{Moment, State},
+    state::{Moment, State, holdings::Holdings},
 };
+
+/// The serial numbers of the events of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct GroupEvents {
+    serials: VecDeque<u64>,
+    by_fleet: Holdings<u64, EVENTS_MAX>,
+}
+
+impl GroupEvents {
+    /// Adds the newest event.
+    pub(super) fn push(&mut self, event: &Event) {
+        self.serials.push_back(event.serial);
+        event.agent.iter().for_each(|agent| self.by_fleet.insert(&agent.fleet, event.serial));
+    }
+
+    fn remove(&mut self, event: &Event) {
+        if let Ok(position) = self.serials.binary_search(&event.serial) {
+            self.serials.remove(position);
+        }
+        event.agent.iter().for_each(|agent| self.by_fleet.remove(&agent.fleet, &event.serial));
+    }
+}
 
 impl State {
     /// Returns the events by their serial number, the newest last.
@@ -20,7 +42,8 @@ impl State {
 
     /// Returns the outages that were recorded at `since` or later, the newest first.
     pub fn outages_since(&self, since: Timestamp) -> impl Iterator<Item = Outage> + '_ {
-        let serials = self.events_by_kind.get(&EventGroup::Node).into_iter().flatten().rev();
+        let group = self.events_by_kind.get(&EventGroup::Node);
+        let serials = group.into_iter().flat_map(|it| &it.serials).rev();
         let events = serials.filter_map(|serial| self.tables.events.get(serial));
         events.take_while(move |event| event.at >= since).filter_map(|event| match event.what {
             EventKind::Outage { length_ms, agents } => {
@@ -58,7 +81,7 @@ impl State {
 
     /// Returns the number of events in each group, and the first serial of each.
     pub(crate) fn events_kept(&self) -> impl Iterator<Item = (usize, Option<&u64>)> {
-        self.events_by_kind.values().map(|serials| (serials.len(), serials.front()))
+        self.events_by_kind.values().map(|it| (it.serials.len(), it.serials.front()))
     }
 
     /// Adds an event.
@@ -71,18 +94,26 @@ impl State {
     ) {
         let serial = self.tables.events.last_key_value().map_or(0, |(last, _)| last + 1);
         let Moment { at, revision } = now;
-        self.events_by_kind.entry(what.group()).or_default().push_back(serial);
         let event = Event { serial, at, revision, node, agent, what };
+        self.events_by_kind.entry(event.what.group()).or_default().push(&event);
         self.tables.events.insert(serial, Box::new(event));
     }
 
-    /// Forgets events beyond the limit: the oldest events of the largest group.
+    pub(super) fn remove_event(&mut self, serial: u64) {
+        let Some(event) = self.tables.events.remove(&serial) else { return };
+        self.events_by_kind.entry(event.what.group()).and_modify(|group| group.remove(&event));
+        self.events_by_kind.retain(|_, group| !group.serials.is_empty());
+    }
+
+    /// Forgets events beyond the limit: the oldest events of the largest group, first those of
+    /// fleets beyond their share.
     pub(crate) fn forget_events(&mut self) {
         while self.tables.events.len() > EVENTS_MAX {
-            let largest = self.events_by_kind.values_mut().max_by_key(|serials| serials.len());
-            let Some(oldest) = largest.and_then(VecDeque::pop_front) else { break };
-            self.tables.events.remove(&oldest);
-            self.events_by_kind.retain(|_, serials| !serials.is_empty());
+            let largest = self.events_by_kind.values().max_by_key(|group| group.serials.len());
+            let Some(GroupEvents { serials, by_fleet }) = largest else { break };
+            let surplus = by_fleet.surplus().next().filter(|_| self.has_shares());
+            let Some(&oldest) = surplus.or(serials.front()) else { break };
+            self.remove_event(oldest);
         }
     }
 }

@@ -17,6 +17,7 @@ impl State {
     pub(super) fn keep_home(&mut self, home: Home) {
         self.take_home(&home.agent);
         self.homes_by_age.insert((home.revision, home.agent.clone()));
+        self.homes_by_fleet.insert(&home.agent.fleet, (home.revision, home.agent.clone()));
         self.tables.homes.insert(home.agent.clone(), home);
         self.forget_old_homes();
     }
@@ -24,7 +25,9 @@ impl State {
     /// Forgets the location of a deleted agent's HOME, and returns the location.
     pub(crate) fn take_home(&mut self, agent: &AgentId) -> Option<Home> {
         let home = self.tables.homes.remove(agent)?;
-        self.homes_by_age.remove(&(home.revision, home.agent.clone()));
+        let key = (home.revision, home.agent.clone());
+        self.homes_by_age.remove(&key);
+        self.homes_by_fleet.remove(&agent.fleet, &key);
         (!self.is_clearing_node(home.node)).then_some(home)
     }
 
@@ -33,11 +36,12 @@ impl State {
         self.tables.homes.get(agent).filter(|home| !self.is_clearing_node(home.node))
     }
 
-    /// Forgets the oldest locations beyond the limit.
+    /// Forgets the oldest locations beyond the limit, first those of fleets beyond their share.
     pub(super) fn forget_old_homes(&mut self) {
         while self.tables.homes.len() > HOMES_REMEMBERED_MAX {
-            let Some((_, oldest)) = self.homes_by_age.pop_first() else { break };
-            self.tables.homes.remove(&oldest);
+            let surplus = self.homes_by_fleet.surplus().next().filter(|_| self.has_shares());
+            let Some((_, oldest)) = surplus.or(self.homes_by_age.first()).cloned() else { break };
+            self.take_home(&oldest);
         }
     }
 
@@ -76,5 +80,13 @@ mod tests {
         assert_eq!((state.homes().len(), state.homes_by_age.len()), (most, most));
         assert_eq!(state.home_of(&agent(1)), None);
         assert_eq!(state.home_of(&agent(0)), Some(NodeId(1)));
+
+        // With shares, the large fleet loses a location, although the small fleet's is older.
+        let small: AgentId = "small/a".parse().unwrap();
+        for (rules, expected) in [(10, None), (11, Some(NodeId(1)))] {
+            state.begin_command(rules, Revision(1));
+            state.keep_home(Home::on(small.clone(), NodeId(1), Revision(1)));
+            assert_eq!((state.home_of(&small), state.homes().len()), (expected, most));
+        }
     }
 }

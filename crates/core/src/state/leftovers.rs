@@ -17,7 +17,10 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use fleet_types::{AgentId, NodeId, Revision, Timestamp, limits::ENTRY_ALLOWANCE};
 
-use crate::{rules::RULES_OF_ALLOWANCE, state::State};
+use crate::{
+    rules::{RULES_OF_ALLOWANCE, RULES_OF_SHARES},
+    state::State,
+};
 
 /// The allowance of the current entry, and the places where a sweep may find work.
 #[derive(Clone, Debug, Default, Eq)]
@@ -26,6 +29,8 @@ pub(super) struct Leftovers {
     entry: Option<Revision>,
     /// Used part of the allowance, in records.
     spent: usize,
+    /// True if the rules of the current entry give each fleet a share of the stores.
+    has_shares: bool,
     /// Deleted agents that may still have open tasks or webhooks.
     agents: BTreeSet<AgentId>,
     /// Removed nodes that the locations of HOMEs, or purges, may still name.
@@ -57,10 +62,16 @@ impl State {
     /// Renews the allowance if a command is the first of its entry.
     pub(crate) fn begin_command(&mut self, rules: u32, revision: Revision) {
         let entry: Option<Revision> = (rules >= RULES_OF_ALLOWANCE).then_some(revision);
+        self.leftovers.has_shares = rules >= RULES_OF_SHARES;
         if self.leftovers.entry != entry {
             self.leftovers.entry = entry;
             self.leftovers.spent = 0;
         }
+    }
+
+    /// Returns whether a full store first forgets the records of fleets beyond their share.
+    pub(super) fn has_shares(&self) -> bool {
+        self.leftovers.has_shares
     }
 
     /// Returns the remaining allowance of the current entry, in records.

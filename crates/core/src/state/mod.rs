@@ -22,6 +22,7 @@ pub(crate) mod digest;
 pub(crate) mod events;
 pub(crate) mod fleet_draft;
 pub mod headroom;
+mod holdings;
 pub(crate) mod home_source;
 pub(crate) mod homes;
 mod leftovers;
@@ -33,6 +34,7 @@ pub(crate) mod quorum;
 pub mod recovery;
 pub(crate) mod sealed;
 pub(crate) mod secrets;
+mod site;
 mod table;
 mod tables;
 pub(crate) mod tasks;
@@ -50,7 +52,10 @@ use alloc::{
 
 use fleet_types::{
     AgentId, Epoch, FleetName, NodeId, RequestId, Revision, Timestamp, TokenId,
-    limits::{REQUESTS_REMEMBERED_MAX, REQUESTS_REMEMBERED_MIN, REQUESTS_REMEMBERED_MS},
+    limits::{
+        HOMES_REMEMBERED_MAX, REQUESTS_REMEMBERED_MAX, REQUESTS_REMEMBERED_MIN,
+        REQUESTS_REMEMBERED_MS,
+    },
 };
 
 use crate::{
@@ -63,8 +68,8 @@ use crate::{
     rejection::Rejection,
     rules::{RULES, RULES_OF_DESCENT, RULES_OF_HOMES},
     state::{
-        leftovers::Leftovers, table::Table, tables::Tables, tasks::TaskIndex,
-        webhooks::WebhookSizes,
+        events::GroupEvents, holdings::Holdings, leftovers::Leftovers, table::Table,
+        tables::Tables, tasks::TaskIndex, webhooks::WebhookSizes,
     },
 };
 
@@ -74,7 +79,9 @@ pub struct State {
     tables: Tables,
     // The following fields are derived from the records and never stored.
     request_order: BTreeMap<u64, RequestId>,
-    events_by_kind: BTreeMap<EventGroup, VecDeque<u64>>,
+    requests_by_fleet: Holdings<u64, REQUESTS_REMEMBERED_MAX>,
+    events_by_kind: BTreeMap<EventGroup, GroupEvents>,
+    homes_by_fleet: Holdings<(Revision, AgentId), HOMES_REMEMBERED_MAX>,
     homes_by_age: BTreeSet<(Revision, AgentId)>,
     audit_by_caller: BTreeMap<String, VecDeque<u64>>,
     purging: BTreeSet<FleetName>,
@@ -100,8 +107,14 @@ impl State {
         let requests = state.tables.requests.values();
         state.request_order = requests.map(|it| (it.serial, it.id.clone())).collect();
         state.homes_by_age = state.homes().map(|it| (it.revision, it.agent.clone())).collect();
-        for (serial, event) in state.tables.events.iter() {
-            state.events_by_kind.entry(event.what.group()).or_default().push_back(*serial);
+        for (serial, id) in &state.request_order {
+            id.fleet().iter().for_each(|fleet| state.requests_by_fleet.insert(fleet, *serial));
+        }
+        for key in &state.homes_by_age {
+            state.homes_by_fleet.insert(&key.1.fleet, key.clone());
+        }
+        for event in state.tables.events.values() {
+            state.events_by_kind.entry(event.what.group()).or_default().push(event);
         }
         for (serial, entry) in state.tables.audit.iter() {
             state.audit_by_caller.entry(entry.note.caller.clone()).or_default().push_back(*serial);
@@ -372,17 +385,29 @@ impl State {
     ) {
         let serial = self.request_order.last_key_value().map_or(0, |(last, _)| last + 1);
         self.request_order.insert(serial, id.clone());
+        id.fleet().iter().for_each(|fleet| self.requests_by_fleet.insert(fleet, serial));
         let at = now.unwrap_or(Timestamp(0));
         let record = RequestRecord { id: id.clone(), fingerprint, serial, revision, at };
         self.tables.requests.insert(id, record);
         while self.has_old_request(now) {
-            let Some((_, oldest)) = self.request_order.pop_first() else { break };
-            self.tables.requests.remove(&oldest);
+            self.forget_request();
             // The first removal needs no allowance, because it makes room for the new request.
             if self.allowance() == 0 || !self.has_old_request(now) {
                 break;
             }
             self.spend(1);
+        }
+    }
+
+    /// Forgets the oldest request; in a full store, that of a fleet beyond its share.
+    fn forget_request(&mut self) {
+        let is_full = self.has_shares() && self.tables.requests.len() > REQUESTS_REMEMBERED_MAX;
+        let surplus = is_full.then(|| self.requests_by_fleet.surplus().next()).flatten();
+        if let Some(&serial) = surplus.or(self.request_order.keys().next())
+            && let Some(id) = self.request_order.remove(&serial)
+        {
+            id.fleet().iter().for_each(|fleet| self.requests_by_fleet.remove(fleet, &serial));
+            self.tables.requests.remove(&id);
         }
     }
 

@@ -18,7 +18,7 @@ use crate::{
 /// Number of the kinds of steps that [`propose`] knows.
 pub(super) const KINDS: u8 = 14;
 
-fn submission(number: usize, agent: &AgentId) -> SubmitTasks {
+pub(super) fn submission(number: usize, agent: &AgentId) -> SubmitTasks {
     SubmitTasks {
         id: TaskId((number as u64 + 1) << 10),
         fleet: agent.fleet.clone(),
@@ -56,7 +56,7 @@ fn end(task: &Task, end: AttemptEnd) -> Option<Operation> {
     Some(Operation::EndAttempt(ended))
 }
 
-fn set_schedule(agent: &AgentId) -> Operation {
+pub(super) fn set_schedule(agent: &AgentId) -> Operation {
     let terms = ScheduleTerms {
         recipient: agent.to_string().parse().unwrap(),
         cron: "* * * * *".into(),

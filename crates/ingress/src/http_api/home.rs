@@ -19,7 +19,11 @@ impl HttpApi {
         }
         // Agents go on after a status 4xx, because older daemons answer with 404.
         let _place: Place = self
-            .place(format!("the HOME of agent {}", holder.id), OF_AGENT_MAX)
+            .place(
+                format!("the HOME of agent {}", holder.id),
+                Some(holder.id.fleet.as_str()),
+                OF_AGENT_MAX,
+            )
             .map_err(|refusal| Refusal::unavailable(&refusal.why))?;
         let lost = || Refusal::unavailable("the lease of the agent has ended: acknowledge nothing");
         let is_copied: bool = holder.copied.await.ok_or_else(lost)?;

@@ -11,7 +11,9 @@ use std::{
 
 use fleet_client::{Client, GrantToken, Identity, InvalidGrantToken, Relay, Sender};
 use fleet_mcp::Audience;
-use fleet_proto::v1::{GetCallerRequest, Member, grant_service_client::GrantServiceClient};
+use fleet_proto::v1::{
+    GetCallerRequest, GetCallerResponse, Member, grant_service_client::GrantServiceClient,
+};
 use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use tokio::sync::Mutex as AsyncMutex;
@@ -29,6 +31,10 @@ const OF_GRANT_MAX: usize = 512;
 /// Most open requests of one listener. Each takes one of the 1,024 streams of the connection to a
 /// voter, and one of the 2,048 connections that the public entry shares with webhooks.
 const OPEN_MAX: usize = 960;
+/// Most open requests of all agents and grants of one fleet.
+const OF_FLEET_MAX: usize = 768;
+/// Most bytes of the large requests of one fleet.
+const OF_FLEET_BYTES_MAX: usize = 96 << 20;
 /// Most bytes of the large requests of one sender.
 const OF_SENDER_BYTES_MAX: usize = 64 << 20;
 /// Most bytes of the large requests of one listener.
@@ -37,12 +43,22 @@ const OPEN_BYTES_MAX: usize = 128 << 20;
 /// The open requests of one sender.
 #[derive(Default)]
 struct Load {
+    /// Id of the sender's fleet; none for a grant of the whole cluster.
+    fleet: Option<String>,
     requests: usize,
     bytes: usize,
 }
 
 /// The open requests, by the name of their sender.
 type Open = Arc<Mutex<BTreeMap<String, Load>>>;
+
+/// Returns the loads of the senders of a fleet.
+fn of_fleet<'a>(
+    open: &'a BTreeMap<String, Load>,
+    fleet: Option<&'a str>,
+) -> impl Iterator<Item = &'a Load> {
+    open.values().filter(move |it| fleet.is_some() && it.fleet.as_deref() == fleet)
+}
 
 /// The routes of one listener.
 pub struct HttpApi {
@@ -77,8 +93,13 @@ impl Place {
     pub(super) fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
         let open: &mut BTreeMap<String, Load> = &mut self.open.lock().expect("no holder panics");
         let all: usize = open.values().map(|it| it.bytes).sum();
+        let fleet: usize =
+            of_fleet(open, open[&self.sender].fleet.as_deref()).map(|it| it.bytes).sum();
         let own: &mut Load = open.get_mut(&self.sender).expect("this request is open");
-        if own.bytes + bytes > OF_SENDER_BYTES_MAX || all + bytes > OPEN_BYTES_MAX {
+        if own.bytes + bytes > OF_SENDER_BYTES_MAX
+            || fleet + bytes > OF_FLEET_BYTES_MAX
+            || all + bytes > OPEN_BYTES_MAX
+        {
             let why: &str = "this node has too many large requests open: try again";
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why));
         }
@@ -133,14 +154,24 @@ impl HttpApi {
         client.ok_or_else(|| Refusal::unavailable("this node knows no voter; try again"))
     }
 
-    pub(super) fn place(&self, sender: String, own_max: usize) -> Result<Place, Refusal> {
+    pub(super) fn place(
+        &self,
+        sender: String,
+        fleet: Option<&str>,
+        own_max: usize,
+    ) -> Result<Place, Refusal> {
         let mut open = self.open.lock().expect("no holder panics");
         let why = if open.get(&sender).is_some_and(|own| own.requests >= own_max) {
             format!("{sender} has {own_max} requests open at this node: wait for one of them")
+        } else if of_fleet(&open, fleet).map(|it| it.requests).sum::<usize>() >= OF_FLEET_MAX {
+            format!(
+                "the fleet of {sender} has {OF_FLEET_MAX} requests open at this node: try again"
+            )
         } else if open.values().map(|it| it.requests).sum::<usize>() >= OPEN_MAX {
             format!("this node has {OPEN_MAX} requests open: try again")
         } else {
-            open.entry(sender.clone()).or_default().requests += 1;
+            let new = || Load { fleet: fleet.map(str::to_owned), ..Load::default() };
+            open.entry(sender.clone()).or_insert_with(new).requests += 1;
             return Ok(Place { open: self.open.clone(), sender, bytes: AtomicUsize::new(0) });
         };
         Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why))
@@ -156,7 +187,8 @@ impl HttpApi {
     }
 
     pub(super) fn admit_agent(&self, id: &AgentId) -> Result<Admitted, Refusal> {
-        let place = self.place(format!("agent {id}"), OF_AGENT_MAX)?.into();
+        let place =
+            self.place(format!("agent {id}"), Some(id.fleet.as_str()), OF_AGENT_MAX)?.into();
         Ok(Admitted { client: self.client(Sender::Agent(id))?, audience: Audience::Agent, place })
     }
 
@@ -175,14 +207,26 @@ impl HttpApi {
         let client = self.client(Sender::Grant(&token))?;
         let ask =
             |link| async { GrantServiceClient::new(link).get_caller(GetCallerRequest {}).await };
-        let caller = client.call(ask).await.map_err(|status| match status.code() {
+        let checked = match client.call(ask).await {
+            Err(refusal) if accepts_invitation(head, &refusal) => Ok(GetCallerResponse::default()),
+            checked => checked,
+        };
+        let caller = checked.map_err(|status| match status.code() {
             Code::Unauthenticated => Refusal::from(status),
             _ => {
                 tracing::debug!(why = status.message(), "no voter has checked a token");
                 Refusal::unavailable("no voter can check the token now; try again")
             }
         })?;
-        let place = self.place(format!("the grant {}", token.name), OF_GRANT_MAX)?.into();
+        let fleet = caller.grant.as_ref().and_then(|it| it.fleet_ids.first()).map(String::as_str);
+        let place = self.place(format!("the grant {}", token.name), fleet, OF_GRANT_MAX)?.into();
         Ok(Admitted { client, audience: Audience::Role(caller.role()), place })
     }
+}
+
+/// Returns whether a request shows a true invitation to the only method that takes one.
+fn accepts_invitation(head: &Parts, refusal: &tonic::Status) -> bool {
+    let reason = fleet_proto::error::reason(refusal);
+    head.uri.path() == "/fleet.v1.GrantService/AcceptInvitation"
+        && matches!(reason.as_deref(), Some("INVITATION_NOT_ACCEPTED" | "INVITATION_USED"))
 }

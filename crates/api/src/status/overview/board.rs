@@ -10,6 +10,7 @@ use std::{
 };
 
 use fleet_control::leader::Observed;
+use fleet_control::places::{Place, Places};
 use fleet_core::{Agent, Evidence};
 use fleet_proto::{
     convert::api::timestamp,
@@ -18,9 +19,9 @@ use fleet_proto::{
     v1::{AgentLoad, AgentSummary, ClusterStatus, Problem, agent::State, problem::Severity},
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, NodeId, Timestamp, limits::WATCHERS_MAX};
+use fleet_types::{AgentId, FleetName, NodeId, Timestamp, limits::WATCHERS_MAX};
 use prometheus::{HistogramOpts, HistogramVec};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 
 use crate::status::{absences::Absences, listing};
 
@@ -177,7 +178,7 @@ pub(super) struct Round {
 pub struct Board {
     picture: Mutex<Picture>,
     surveys: watch::Sender<()>,
-    readers: Arc<Semaphore>,
+    readers: Places,
     survey_wanted: Notify,
     /// The agents that do not serve.
     pub(in crate::status) absences: Arc<Absences>,
@@ -198,7 +199,7 @@ impl Default for Board {
         Self {
             picture: Mutex::default(),
             surveys: watch::Sender::new(()),
-            readers: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            readers: Places::new(WATCHERS_MAX),
             survey_wanted: Notify::new(),
             absences: Arc::default(),
             away_seconds,
@@ -241,14 +242,14 @@ impl Board {
 
     /// Returns once somebody watches, or a caller has found a problem that the board lacks.
     pub(super) async fn watched(&self) {
-        if self.readers.available_permits() == WATCHERS_MAX {
+        if self.readers.is_unused() {
             self.survey_wanted.notified().await;
         }
     }
 
     /// Admits a reader, and returns word of each survey; none if too many readers watch.
-    pub(super) fn admit(&self) -> Option<(OwnedSemaphorePermit, watch::Receiver<()>)> {
-        let permit = self.readers.clone().try_acquire_owned().ok()?;
+    pub(super) fn admit(&self, fleet: Option<&FleetName>) -> Option<(Place, watch::Receiver<()>)> {
+        let permit = self.readers.take(fleet)?;
         self.survey_wanted.notify_one();
         Some((permit, self.surveys.subscribe()))
     }

@@ -5,7 +5,7 @@
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
-use fleet_control::{auth::caller::Caller, proposer::not_leader};
+use fleet_control::{auth::caller::Caller, places::Place, proposer::not_leader};
 use fleet_proto::{
     convert::api::timestamp,
     error::{invalid_field, status},
@@ -13,13 +13,13 @@ use fleet_proto::{
     v1::{ClusterStatus, WatchRequest, WatchResponse, watch_service_server::WatchService},
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, limits::WATCHERS_MAX};
+use fleet_types::{AgentId, limits::WATCHERS_MAX, share};
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
 use tokio::{
-    sync::{OwnedSemaphorePermit, watch},
+    sync::watch,
     time::{Instant, timeout, timeout_at},
 };
 use tonic::{Code, Request, Response, Status};
@@ -57,7 +57,7 @@ struct Reader {
     unfinished: Option<(Round, AgentId)>,
     /// The last status that was sent, and the time at which it was last compared.
     status: Option<(Arc<ClusterStatus>, Instant)>,
-    _admitted: OwnedSemaphorePermit,
+    _admitted: Place,
 }
 
 fn parse_token(token: &str) -> Result<(Position, Option<u64>), Status> {
@@ -157,8 +157,12 @@ impl WatchService for Service {
         let caller = Caller::of(&request)?;
         let (position, next_event) = parse_token(&request.get_ref().resume_token)?;
         let api = self.0.clone();
-        let Some((admitted, mut surveys)) = api.board.admit() else {
-            let why = format!("{WATCHERS_MAX} streams of Watch are open: close some pages");
+        let Some((admitted, mut surveys)) = api.board.admit(caller.first_fleet()) else {
+            let why = format!(
+                "at most {WATCHERS_MAX} streams of Watch may be open, and {} for the grants of one \
+                 fleet: close some pages",
+                share::most(WATCHERS_MAX)
+            );
             return Err(status(Code::ResourceExhausted, "LIMIT_REACHED", why, &[]));
         };
         let surveyed = surveys.wait_for(|()| api.board.is_fresh());

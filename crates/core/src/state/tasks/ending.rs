@@ -148,14 +148,16 @@ impl State {
         }
     }
 
+    fn may_forget(&self, id: TaskId) -> bool {
+        self.successors(id).next().is_none() && !self.task_index.cascading.contains(&id)
+    }
+
     /// Returns the tasks that the state should forget at the time `now`.
     fn old_tasks(&self, now: Timestamp) -> impl Iterator<Item = TaskId> {
         let surplus: usize = self.tables.tasks.len().saturating_sub(TASKS_REMEMBERED_MAX);
         let is_old = move |ended: &Timestamp| ended.plus_ms(TASKS_REMEMBERED_MS) <= now;
         let due = self.task_index.ended.iter().take_while(move |it| surplus > 0 || is_old(&it.0));
-        let free = due.filter(|(_, id)| {
-            self.successors(*id).next().is_none() && !self.task_index.cascading.contains(id)
-        });
+        let free = due.filter(|(_, id)| self.may_forget(*id));
         free.enumerate()
             .take_while(move |(position, (ended, _))| *position < surplus || is_old(ended))
             .map(|(_, (_, id))| *id)
@@ -180,7 +182,17 @@ impl State {
 
     /// Forgets tasks that have ended long ago, or that exceed the limit.
     pub(crate) fn forget_old_tasks(&mut self, now: Timestamp) {
-        for id in self.old_tasks(now).take(self.sweep_size()).collect::<Vec<_>>() {
+        let mut most = self.sweep_size();
+        let excess = self.tables.tasks.len().saturating_sub(TASKS_REMEMBERED_MAX);
+        if excess > 0 && self.has_shares() {
+            let surplus = self.task_index.ended_by_fleet.surplus().map(|(_, id)| *id);
+            let free = surplus.filter(|id| self.may_forget(*id));
+            for id in free.take(excess.min(most)).collect::<Vec<_>>() {
+                self.forget_task(id);
+                most -= 1;
+            }
+        }
+        for id in self.old_tasks(now).take(most).collect::<Vec<_>>() {
             self.forget_task(id);
         }
     }
@@ -209,7 +221,7 @@ impl State {
         }
     }
 
-    /// Erases up to `most` tasks or texts of a fleet without agents. Returns 0 if it had none.
+    /// Erases up to `most` tasks or texts of a fleet without attempts. Returns 0 if it had none.
     pub(in crate::state) fn erase_tasks_of(
         &mut self,
         fleet: &FleetName,

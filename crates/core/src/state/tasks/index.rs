@@ -4,13 +4,15 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use fleet_types::{AgentId, FleetName, Group, Revision, TaskId, Timestamp};
+use fleet_types::{
+    AgentId, FleetName, Group, Revision, TaskId, Timestamp, limits::TASKS_REMEMBERED_MAX,
+};
 
 use super::queue::Queues;
 use super::texts::{TextIndex, needed_by};
 use crate::{
     model::{Task, TaskState},
-    state::tables::Tables,
+    state::{holdings::Holdings, tables::Tables},
 };
 
 /// Numbers of tasks by their state. States without a task are left out.
@@ -31,6 +33,7 @@ pub(in crate::state) struct TaskIndex {
     pub(super) deadlines: BTreeSet<(Timestamp, TaskId)>,
     /// The tasks that have ended, by the times of their ends.
     pub(super) ended: BTreeSet<(Timestamp, TaskId)>,
+    pub(super) ended_by_fleet: Holdings<(Timestamp, TaskId), TASKS_REMEMBERED_MAX>,
     /// Pairs of a task and an open task that waits for it.
     pub(super) successors: BTreeSet<(TaskId, TaskId)>,
     /// Pairs of a task and an open task that it has delegated.
@@ -112,7 +115,13 @@ impl TaskIndex {
         if task.is_open() {
             self.note_open(task, is_added);
         } else {
-            toggle(&mut self.ended, (task.remembered_from(), *id), is_added);
+            let key = (task.remembered_from(), *id);
+            toggle(&mut self.ended, key, is_added);
+            if is_added {
+                self.ended_by_fleet.insert(&agent.fleet, key);
+            } else {
+                self.ended_by_fleet.remove(&agent.fleet, &key);
+            }
         }
     }
 
