@@ -314,6 +314,41 @@ fn assert_purge_of_fleet(cluster: &mut Cluster) {
     assert!((1..=3).all(|it| !cluster.folder(it, "fleets").join("f").exists()));
 }
 
+#[test]
+fn pinned_agents_on_a_dead_node_delay_only_that_nodes_part_of_a_purge() {
+    let cluster = cluster("fast");
+    assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "value").code, 0);
+    cluster.ok(&["fleet", "update", "f", "--secret", "key"]);
+    ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "cordon", node])));
+    let pinned = ["--class", "pinned", "--home", "follow"];
+    create(&cluster, "f/single", &pinned);
+    let busy = ["agent", "create", "f/busy", "--runtime", "command", "--allow-overcommit"];
+    cluster.ok(&[&busy[..], &pinned, &["--", "sh", "-c", "touch begun; sleep infinity"]].concat());
+    ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "uncordon", node])));
+    remember(&cluster, "f/single", "customer-one");
+    remember(&cluster, "f/busy", "customer-two");
+    cluster.ok(&["task", "submit", "f/busy", "private"]);
+    let begun = cluster.folder(3, "fleets").join("f/busy/begun");
+    until(30, "the attempt", || begun.exists().then_some(()));
+    // The agents keep running behind the cut, so the cluster must still stop them later.
+    cluster.cut(3);
+    cluster.point_at(&[1, 2]);
+
+    cluster.ok(&["agent", "delete", "f/single", "--purge"]);
+    assert_eq!(hosts_with(&cluster, "customer-one"), [3]);
+    let purge = ["fleet", "delete", "f", "--with-agents", "1", "--purge"];
+    let first = cluster.cli(&purge);
+    assert!(first.code == 7 && first.err.contains("except on n3"), "{first:?}");
+    assert_eq!(hosts_with(&cluster, "customer-two"), [3]);
+    assert!(!cluster.ok(&["task", "list"]).contains("busy"));
+
+    cluster.mend(3);
+    until(60, "the late purge", || cluster.cli(&purge).err.contains("no node has").then_some(()));
+    assert_eq!(hosts_with(&cluster, "customer-"), [0; 0]);
+    assert!(!cluster.populated(3));
+    cluster.ok(&["fleet", "create", "f"]);
+}
+
 /// Returns the earlier states of `f/a` on a host.
 fn earlier_states(cluster: &Cluster, host: u32) -> Vec<String> {
     let states = cluster.ok(&["agent", "home", "list", "f/a"]);

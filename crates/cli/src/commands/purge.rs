@@ -84,7 +84,7 @@ pub async fn run(
     let last = last.await?;
     let is_done = last.verdict() == Verdict::Done;
     let result = PurgeFleetResponse { grant_ids, secret_ids, ..last.purge.unwrap_or_default() };
-    let has_work = result.stopping_agents > 0 || !result.erasing_nodes.is_empty();
+    let has_work = !result.erasing_nodes.is_empty();
     if !is_done && (has_work || result.down_nodes.is_empty()) {
         return Err(progress.timed_out(timeout, &last.message));
     }

@@ -80,7 +80,9 @@ fn judge_change(change: Option<Change>) -> WatchWaitResponse {
 }
 
 fn judge_purge(purge: PurgeFleetResponse, is_agent: bool) -> WatchWaitResponse {
-    let (verdict, message) = if purge.stopping_agents > 0 {
+    // Once the nodes erase, their names also say where the remaining agents are.
+    let names_nodes = !purge.erasing_nodes.is_empty() || !purge.down_nodes.is_empty();
+    let (verdict, message) = if purge.stopping_agents > 0 && !names_nodes {
         let count = purge.stopping_agents;
         let agents = if count == 1 { "agent" } else { "agents" };
         (Verdict::Waiting, format!("{count} {agents} must still stop, see `fleet-cluster status`"))

@@ -1,12 +1,14 @@
 //! Carries the purges of fleets through, one small command at a time.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::{
     Operation,
     commands::ContinuePurge,
     model::{PurgeStage, Tenancy},
 };
+use fleet_types::FleetName;
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::{
@@ -17,6 +19,9 @@ use super::{
 
 /// Pause between two looks at purges that wait for agents or nodes.
 const POLL: Duration = Duration::from_millis(500);
+/// Time for which a purge waits for agents on nodes that count as up, before it erases the rest.
+/// A dead node counts as up while it is held, or while the leader may not fence it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn step(leader: &Leader, tenancy: Tenancy) -> Result<(), Status> {
     if tenancy.stage == PurgeStage::Nodes {
@@ -32,9 +37,18 @@ pub(super) const RHYTHM: Rhythm = Rhythm::new("purges of fleets", &[Topic::Fleet
 
 /// Proposes the steps of all purges. Never returns.
 pub(super) async fn run(leader: Leader, mut duty: Duty) {
+    let mut first_seen: BTreeMap<FleetName, Instant> = BTreeMap::new();
     loop {
+        let rules = leader.raft.rules();
         let due: Vec<Tenancy> = leader.raft.read(|state| {
-            state.fleet_purges().filter(|it| ContinuePurge::is_due(state, it)).cloned().collect()
+            first_seen.retain(|fleet, _| state.is_purging(fleet));
+            let is_due = |it: &&Tenancy| {
+                let since = first_seen.entry(it.fleet.clone()).or_insert_with(Instant::now);
+                let waits =
+                    since.elapsed() < STOP_TIMEOUT && ContinuePurge::expects_stop(state, &it.fleet);
+                !waits && ContinuePurge::is_due(state, it, rules)
+            };
+            state.fleet_purges().filter(is_due).cloned().collect()
         });
         let mut has_advanced: bool = false;
         for tenancy in due {

@@ -4,6 +4,10 @@
 //! is left, so that each log entry stays small and a purge needs no caller to finish. The name
 //! stays locked until every node has confirmed, so that no node has to tell old files from new
 //! files.
+//!
+//! An agent on a dead node may never confirm its stop. The purge then takes both stages early, and
+//! leaves only the definitions of that agent and of the fleet. It takes both stages again once the
+//! last agent is gone.
 
 use alloc::vec::Vec;
 
@@ -13,7 +17,7 @@ use crate::{
     commands::{Apply, Context, DeleteAgent, Operation, Outcome},
     model::{EventKind, NodeStatus, PurgeStage, Tenancy},
     rejection::{FleetRejection, Rejection},
-    rules::RULES_OF_BOUNDS,
+    rules::{RULES_OF_BOUNDS, RULES_OF_EARLY_PURGES},
     state::State,
 };
 
@@ -59,7 +63,7 @@ impl Apply for PurgeFleet {
     }
 }
 
-/// Takes the next step of a purge, if the purge waits for no agent and no node.
+/// Takes the next step of a purge, if a step is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContinuePurge {
     /// The fleet.
@@ -67,22 +71,37 @@ pub struct ContinuePurge {
 }
 
 impl ContinuePurge {
-    /// Returns whether the command would change anything.
-    pub fn is_due(state: &State, tenancy: &Tenancy) -> bool {
+    /// Returns whether the command would change anything under these rules.
+    pub fn is_due(state: &State, tenancy: &Tenancy, rules: u32) -> bool {
+        let has_agents = state.fleet_agents(&tenancy.fleet).next().is_some();
         match tenancy.stage {
             PurgeStage::Idle => false,
+            PurgeStage::Records if has_agents && rules >= RULES_OF_EARLY_PURGES => true,
+            PurgeStage::Nodes if state.fleets().contains_key(&tenancy.fleet) => !has_agents,
             PurgeStage::Records => {
                 state.live_agents(&tenancy.fleet).next().is_some()
-                    || (state.fleet_agents(&tenancy.fleet).next().is_none()
+                    || (!has_agents
                         && !state.agents_with_webhooks().any(|it| it.fleet == tenancy.fleet))
             }
             PurgeStage::Nodes => state.erasing_nodes(tenancy).next().is_none(),
         }
     }
 
-    /// Erases some records of a fleet without agents. Returns whether none is left.
+    /// Returns whether all agents are deleted, and one of them stops on a node that is up.
+    pub fn expects_stop(state: &State, fleet: &FleetName) -> bool {
+        state.live_agents(fleet).next().is_none()
+            && state.fleet_agents(fleet).any(|agent| !state.is_on_dead_node(agent))
+    }
+
+    /// Erases some records of a fleet without live agents. Returns whether all are erased that can
+    /// be erased now.
     fn erase_records(&self, state: &mut State, context: Context) -> bool {
         let fleet: &FleetName = &self.fleet;
+        if state.fleet_agents(fleet).next().is_some() {
+            state.remove_bundles(fleet);
+            return state.abandon_work_of(fleet, context.at)
+                && state.erase_some_of(fleet, context.at) == 0;
+        }
         // The newest event must stay, because the next serial number follows from it.
         let newest: Option<&AgentId> =
             state.events().values().next_back().and_then(|it| it.agent.as_ref());
@@ -106,7 +125,7 @@ impl Apply for ContinuePurge {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let fleet: &FleetName = &self.fleet;
         let mut tenancy: Tenancy = state.tenancy_or_new(fleet);
-        if !Self::is_due(state, &tenancy) {
+        if !Self::is_due(state, &tenancy, context.rules) {
             return Ok(Outcome::Done(context.revision));
         }
         let agents: Vec<AgentId> =
@@ -115,6 +134,9 @@ impl Apply for ContinuePurge {
             for agent in agents {
                 DeleteAgent { agent }.apply(state, context)?;
             }
+        } else if tenancy.stage == PurgeStage::Nodes && state.fleets().contains_key(fleet) {
+            tenancy.nodes.clear();
+            state.put_tenancy(Tenancy { stage: PurgeStage::Records, ..tenancy });
         } else if tenancy.stage == PurgeStage::Nodes {
             if state.archive_some_usage(&mut tenancy) == 0 {
                 let Tenancy { purge, below_uid, billed_as, .. } = tenancy;
@@ -175,6 +197,9 @@ pub fn check_not_purging(state: &State, operation: &Operation) -> Result<(), Rej
             new.chain(op.agents.iter().map(|(fleet, _)| fleet)).try_for_each(check)
         }
         Operation::SetSecret(op) => check(&op.fleet),
+        Operation::EditBot(op) => check(&op.agent.fleet),
+        Operation::SetSuspension(op) => check(&op.fleet),
+        Operation::CreateNotifier(op) => op.notifier.fleet.iter().try_for_each(check),
         Operation::StoreBundles(op) => op.bundles.iter().try_for_each(|it| check(&it.fleet)),
         Operation::CreateGrant(op) => op.grant.fleets.iter().try_for_each(check),
         _ => Ok(()),

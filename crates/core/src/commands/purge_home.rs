@@ -5,10 +5,10 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentId, Epoch, NodeId, limits::HOMES_REMEMBERED_MAX};
+use fleet_types::{AgentId, Epoch, NodeId};
 
 use crate::{
-    commands::{Apply, Context, DeleteAgent, Outcome},
+    commands::{Apply, Context, DeleteAgent, Outcome, shares},
     model::{NodeStatus, Purge},
     rejection::Rejection,
     rules::RULES_OF_DESCENT,
@@ -29,10 +29,9 @@ impl Apply for PurgeHome {
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let below_uid = state.cluster().ok_or(Rejection::NoCluster)?.next_uid;
-        if state.purges().len() >= HOMES_REMEMBERED_MAX {
-            let what = "purges that wait for nodes";
-            return Err(Rejection::LimitReached { what, limit: HOMES_REMEMBERED_MAX });
-        }
+        let fleet = &self.agent.fleet;
+        let own = || state.purges().keys().filter(|it| it.fleet == *fleet).count() + 1;
+        shares::PURGES.check(state, context.rules, fleet, state.purges().len() + 1, own)?;
         if state.agent(&self.agent).is_some() {
             DeleteAgent { agent: self.agent.clone() }.apply(state, context)?;
         }
@@ -66,7 +65,9 @@ impl Apply for ConfirmPurged {
         state.require_epoch(self.node, self.epoch)?;
         for (agent, below_uid) in &self.purged {
             let purge = state.purges().get(agent);
-            let purge = purge.filter(|it| it.below_uid == *below_uid && state.is_due(it));
+            let purge = purge.filter(|it| {
+                it.below_uid == *below_uid && state.is_due(it, self.node, context.rules)
+            });
             if let Some(mut purge) = purge.cloned() {
                 purge.nodes.remove(&self.node);
                 state.put_purge(Purge { revision: context.revision, ..purge });

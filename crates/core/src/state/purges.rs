@@ -4,7 +4,11 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use fleet_types::{AgentId, NodeId};
 
-use crate::{model::Purge, state::State};
+use crate::{
+    model::{Agent, NodeStatus, Purge},
+    rules::RULES_OF_EARLY_PURGES,
+    state::State,
+};
 
 impl State {
     /// Returns the purges that some node has not confirmed yet.
@@ -12,9 +16,20 @@ impl State {
         &self.tables.purges
     }
 
-    /// Returns whether the nodes may erase now, because the purged agent has stopped and is gone.
-    pub fn is_due(&self, purge: &Purge) -> bool {
-        self.agent(&purge.agent).is_none_or(|agent| agent.uid >= purge.below_uid)
+    /// Returns whether an agent is on a node without a lease, which confirms no stop.
+    pub(crate) fn is_on_dead_node(&self, agent: &Agent) -> bool {
+        let node = agent.placement.as_ref().and_then(|it| self.nodes().get(&it.node));
+        node.is_some_and(|node| node.status != NodeStatus::Active)
+    }
+
+    /// Returns whether a node may erase now under these rules, because the purged agent is gone or
+    /// is on another node that is dead.
+    pub fn is_due(&self, purge: &Purge, node: NodeId, rules: u32) -> bool {
+        self.agent(&purge.agent).is_none_or(|agent| {
+            let is_elsewhere = agent.placement.as_ref().is_some_and(|it| it.node != node);
+            agent.uid >= purge.below_uid
+                || rules >= RULES_OF_EARLY_PURGES && is_elsewhere && self.is_on_dead_node(agent)
+        })
     }
 
     /// Returns whether the files that the agent with `uid` left under a name are to be erased.

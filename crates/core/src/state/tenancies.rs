@@ -7,10 +7,12 @@ use fleet_types::{
     limits::{FLEETS_MAX, NAME_BYTES_MAX},
 };
 
+#[cfg(test)]
+use crate::mistakes::Mistake;
 use crate::{
     model::{
-        Agent, Event, Fleet, Grant, Lifecycle, Models, Node, Provider, PurgeStage, Task, Tenancy,
-        Usage,
+        Agent, AttemptEnd, Event, Fleet, Grant, Lifecycle, Models, Node, Provider, PurgeStage,
+        Suspension, Task, Tenancy, Usage,
     },
     state::{
         State,
@@ -66,6 +68,21 @@ impl State {
     /// Returns the record of a name whose fleet has had bounds or was purged.
     pub fn tenancy(&self, fleet: &FleetName) -> Option<&Tenancy> {
         self.tables.tenancies.get(fleet)
+    }
+
+    /// Returns the suspension of a fleet; none unless the fleet is suspended.
+    pub fn suspension(&self, fleet: &FleetName) -> Option<&Suspension> {
+        self.tenancy(fleet)?.suspension.as_ref()
+    }
+
+    /// Lets an agent of a suspended fleet stay stopped when the suspension ends.
+    pub(crate) fn keep_stopped(&mut self, fleet: &FleetName, uid: u32) {
+        if self.suspension(fleet).is_some_and(|it| it.stopped.contains(&uid))
+            && let Some(tenancy) = self.tables.tenancies.get_mut(fleet)
+            && let Some(suspension) = &mut tenancy.suspension
+        {
+            suspension.stopped.remove(&uid);
+        }
     }
 
     pub(crate) fn tenancy_or_new(&self, fleet: &FleetName) -> Tenancy {
@@ -155,6 +172,7 @@ impl State {
             || self.task_counts().contains_key(fleet)
             || self.fleet_secrets(fleet).next().is_some()
             || self.grants_for(fleet).next().is_some()
+            || self.notifiers_of(Some(fleet)).next().is_some()
             || usage_of(self.usage(), fleet).next().is_some()
             || usage_of(self.monthly_usage(), fleet).next().is_some()
             || self.homes().any(|home| home.agent.fleet == *fleet)
@@ -163,6 +181,10 @@ impl State {
 
     /// Takes a fleet out of all grants, and out of the callers and routes of all fleets.
     pub(crate) fn end_access_of(&mut self, fleet: &FleetName, purge: u64, revision: Revision) {
+        let notifiers: Vec<_> = self.notifiers_of(Some(fleet)).map(|it| it.name.clone()).collect();
+        for name in &notifiers {
+            self.remove_notifier(name);
+        }
         for mut grant in self.grants_for(fleet).cloned().collect::<Vec<Grant>>() {
             grant.fleets.retain(|it| it != fleet);
             // A grant without fleets would cover the whole cluster.
@@ -213,10 +235,29 @@ impl State {
         count
     }
 
+    /// Removes the schedules of a purged fleet, and the attempts and webhooks of its agents that
+    /// have not stopped. Returns whether the allowance has lasted.
+    ///
+    /// No second attempt can follow, because the fleet has no live agent.
+    pub(crate) fn abandon_work_of(&mut self, fleet: &FleetName, at: Timestamp) -> bool {
+        self.remove_schedules_of(fleet);
+        let agents = self.fleet_agents(fleet).map(|agent| agent.id.clone()).collect();
+        self.while_allowed(agents, |state, id: AgentId| {
+            if let Some(task) = state.running_task(&id).cloned() {
+                state.spend(1);
+                state.end_attempt(task, AttemptEnd::NodeLost, at);
+            }
+            state.forget_webhooks_of(&id);
+        });
+        self.allowance() > 0
+    }
+
     /// Erases some secrets, HOME locations, events and tasks of a fleet. Returns their number.
     pub(crate) fn erase_some_of(&mut self, fleet: &FleetName, at: Timestamp) -> usize {
         let secrets: Vec<SecretName> =
             self.fleet_secrets(fleet).take(STEP_MAX).map(|it| it.name.clone()).collect();
+        #[cfg(test)]
+        let secrets = if Mistake::PurgeKeepsSecrets.is_planted() { Vec::new() } else { secrets };
         secrets.iter().for_each(|name| self.remove_secret(fleet, name));
 
         let homes = self.tables.homes.keys().filter(|agent| agent.fleet == *fleet);
@@ -225,15 +266,11 @@ impl State {
             self.take_home(agent);
         }
 
-        let events = self.events().values().filter(|event| is_about(event, fleet));
+        // The newest event stays, because the next serial number follows from it.
+        let older = self.events().values().take(self.events().len().saturating_sub(1));
+        let events = older.filter(|event| is_about(event, fleet));
         let events: Vec<u64> = events.take(STEP_MAX).map(|event| event.serial).collect();
-        for serial in &events {
-            self.tables.events.remove(serial);
-        }
-        self.events_by_kind.retain(|_, serials| {
-            serials.retain(|serial| events.binary_search(serial).is_err());
-            !serials.is_empty()
-        });
+        events.iter().for_each(|serial| self.remove_event(*serial));
         secrets.len() + homes.len() + events.len() + self.erase_tasks_of(fleet, STEP_MAX, at)
     }
 

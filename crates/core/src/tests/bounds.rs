@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, RecordUsage},
+    mistakes::Mistake,
     model::{
         Bounds, ModelApi, ModelRoute, Models, Network, Provider, RouteOptions, TokenCounts, Usage,
     },
@@ -35,6 +36,7 @@ fn models(size: u8) -> Models {
         disk_bytes: units * UNIT,
         priority: size.into(),
         network: NETWORKS[usize::from(size)],
+        allowed_hosts: None,
         waiting_tasks: 2,
     };
     let route = ModelRoute {
@@ -134,7 +136,7 @@ fn operation(state: &State, number: usize, [kind, a, b, c]: [u8; 4]) -> Option<O
 }
 
 /// Checks the definitions with which the agents run now.
-fn assert_within(state: &State, fleet: &Fleet, bounds: Bounds) {
+fn assert_within(state: &State, fleet: &Fleet, bounds: &Bounds) {
     let specs = || state.agents().values().map(|it| &*it.spec);
     let sum = |of: fn(&AgentSpec) -> u64| specs().map(of).sum::<u64>();
     assert!(sum(|_| 1) <= bounds.agents.into());
@@ -215,10 +217,26 @@ fn purge(state: &mut State) {
     }
 }
 
-#[test]
-fn no_history_passes_the_bounds_or_survives_a_purge() {
-    let mut config =
-        ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) };
+/// Purges the fleet while no agent stops, and then once the agents have stopped.
+fn purge_without_stops(state: &mut State) {
+    for index in 8_000..8_012 {
+        let next = next_of_purge(state, 0);
+        apply(state, index, &next).unwrap();
+    }
+    assert!(state.agents().is_empty() || state.is_purging(&fleet(0)), "the name is free too early");
+    for record in state.records().map(|it| format!("{it:?}")) {
+        let may_stay =
+            ["Tenancy(", "Fleet(", "Agent(", "Event("].iter().any(|it| record.starts_with(it));
+        assert!(may_stay || !record.contains("\"f0\""), "{record}");
+    }
+    state.take_changed();
+    assert!(*state == State::restore(state.records()));
+    purge(state);
+}
+
+/// Runs random histories that end with a purge. Returns the refusals that they met, or the failure.
+fn run_histories(config: ProptestConfig) -> Result<BTreeSet<&'static str>, String> {
+    let mut config = ProptestConfig { failure_persistence: None, cases: 300, ..config };
     if config.rng_seed == RngSeed::Random {
         config.rng_seed = RngSeed::Fixed(1);
     }
@@ -249,14 +267,36 @@ fn no_history_passes_the_bounds_or_survives_a_purge() {
                 );
             }
         }
+        purge_without_stops(&mut state.clone());
         purge(&mut state);
         Ok(())
     };
-    TestRunner::new(config).run(&histories, run).unwrap();
+    TestRunner::new(config).run(&histories, run).map_err(|failure| failure.to_string())?;
+    Ok(refusals.into_inner())
+}
+
+#[test]
+fn the_histories_notice_planted_mistakes() {
+    for (mistake, sign) in
+        [(Mistake::BoundsIgnoreEdits, "assertion failed"), (Mistake::PurgeKeepsSecrets, "Secret(")]
+    {
+        let config = ProptestConfig {
+            max_shrink_iters: 0,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        };
+        let failure = mistake.during(|| run_histories(config)).unwrap_err();
+        assert!(failure.contains(sign), "{failure}");
+    }
+}
+
+#[test]
+fn no_history_passes_the_bounds_or_survives_a_purge() {
+    let refusals = run_histories(ProptestConfig::default()).unwrap();
     let expected = "agents memory_bytes cpu_millis disk_bytes priority network waiting_tasks \
                     BOUND_NEEDS_ADMIN BOUND_KEY_EXPOSED";
     for refusal in expected.split(' ') {
-        assert!(refusals.borrow().contains(refusal), "no history met {refusal}");
+        assert!(refusals.contains(refusal), "no history met {refusal}");
     }
 }
 

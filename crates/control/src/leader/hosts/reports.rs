@@ -182,7 +182,8 @@ impl Session {
     /// Returns the purges that the host must follow next.
     pub(super) fn purges(&self, state: &State) -> Vec<host::Purge> {
         let own = state.purges().values().filter(|purge| purge.nodes.contains(&self.node));
-        let due = own.filter(|purge| state.is_due(purge)).take(limits::ENDED_MAX);
+        let rules = state.rules();
+        let due = own.filter(|purge| state.is_due(purge, self.node, rules)).take(limits::ENDED_MAX);
         due.map(|it| host::Purge { agent: Some(agent_key(&it.agent)), below_uid: it.below_uid })
             .collect()
     }
