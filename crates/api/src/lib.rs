@@ -7,11 +7,13 @@
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
 //!   `schedule.rs`.
+//! - `hosting/` has the owner's form of a bot, and copies, suspends and sums up fleets.
 //! - `manifest/` plans, applies and exports manifests, as a client of the other services.
 //! - `models.rs` checks the model routes in definitions, and `key_trials.rs` tries their keys.
 //! - `review/` finds the keys and the files that a runtime would refuse or ignore.
 //! - `status/` finds the problems of the cluster, serves the metrics, and sends notifications.
 //! - `wait.rs` awaits agents, changes and purges. `replacement/` replaces HOMEs step by step.
+//! - `domain/` orders the certificate of the cluster's domain, and logs people in.
 //! - `paging.rs` splits lists into pages.
 #![forbid(unsafe_code)]
 
@@ -22,12 +24,14 @@ mod budgets;
 mod change;
 mod client_version;
 mod cluster;
+mod domain;
 mod event;
 mod files;
 mod fleet;
 mod grant;
 mod home;
 mod home_files;
+mod hosting;
 mod interruption;
 mod join;
 mod key_trials;
@@ -54,6 +58,7 @@ use std::sync::{
 use fleet_client::Identity;
 use fleet_control::{
     auth::pki::Authority,
+    auth::request_ids::stored_id,
     data_dir::VoterSecrets,
     leader::{Copies, Meters, Observed, driver::Driver, links::Links},
     lease::table::Leases,
@@ -62,8 +67,9 @@ use fleet_control::{
 use fleet_core::{Operation, Outcome, Request as Idempotency, State};
 use fleet_definition::Runtimes;
 use fleet_proto::{
-    host::shutdown_service_server::ShutdownServiceServer,
-    resource,
+    host::{
+        shutdown_service_server::ShutdownServiceServer, site_service_server::SiteServiceServer,
+    },
     v1::{self, manifest_service_server::ManifestServiceServer},
 };
 use fleet_raft::{Node, ReadError};
@@ -120,12 +126,14 @@ pub struct Api {
     pub shared_bots: status::shared_bots::SharedBots,
     /// The schemas that the nodes have sent for the configurations of their runtimes.
     pub schemas: review::Schemas,
+    /// The open challenge and the logins under way at the cluster's domain.
+    pub site: domain::Memory,
 }
 
 /// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
 /// kind of the message, because many calls have the same fields.
 fn idempotency<T: Name>(request_id: &str, content: &T) -> Result<Option<Idempotency>, Status> {
-    let Some(id) = resource::parse_request_id(request_id)? else { return Ok(None) };
+    let Some(id) = stored_id(request_id)? else { return Ok(None) };
     Ok(Some(Idempotency { id, fingerprint: fingerprint(content) }))
 }
 
@@ -203,6 +211,7 @@ impl Api {
 pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     tokio::spawn(overview::keep_current(api.clone(), timers));
     tokio::spawn(replacement::keep_carrying(api.clone()));
+    tokio::spawn(domain::keep_certified(api.clone()));
     tokio::spawn(notifier::watch_majority(api.clone(), timers));
     tokio::spawn(notifier::keep_telling(api.clone(), timers));
 }
@@ -220,6 +229,7 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         )+};
     }
     routes.add_service(ShutdownServiceServer::from_arc(api.clone()));
+    routes.add_service(SiteServiceServer::from_arc(api.clone()));
     // Anybody may call this service, so its messages must be small.
     add!(64 << 10; join_service_server::JoinServiceServer);
     // Accept large calls here, so that a call for too many agents is refused with the number of
@@ -228,10 +238,12 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
     add!(
         limits::MESSAGE_BYTES_MAX;
         cluster_service_server::ClusterServiceServer,
+        domain_service_server::DomainServiceServer,
         event_service_server::EventServiceServer,
         node_service_server::NodeServiceServer,
         fleet_service_server::FleetServiceServer,
         home_service_server::HomeServiceServer,
+        hosting_service_server::HostingServiceServer,
         change_service_server::ChangeServiceServer,
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,

@@ -135,7 +135,7 @@ impl SecretService for Api {
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
         let keys: Keyring = self.secrets.sealing.clone();
-        let key = resource::parse_request_id(&request_id)?.map(|id| {
+        let key = crate::stored_id(&request_id)?.map(|id| {
             let fingerprint = fingerprint(&root, &fleet, &name, &value);
             Idempotency { id, fingerprint }
         });
@@ -231,7 +231,7 @@ impl SecretService for Api {
             return Err(voter_too_old(&[]));
         }
         if !is_repeated {
-            let id: Option<RequestId> = resource::parse_request_id(&request.request_id)?;
+            let id: Option<RequestId> = crate::stored_id(&request.request_id)?;
             if id.is_some_and(|id| raft.read(|state| state.requests().contains_key(&id))) {
                 // The state machine refuses the id of another request, before the key changes.
                 self.change(&request.request_id, &request, note.clone()).await?;

@@ -13,8 +13,9 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, MethodDescriptor, ReflectMe
 
 use crate::json::pool;
 
-/// Fields of requests that have resource names.
-const NAMING: [&str; 6] = ["name", "names", "parent", "fleet", "agent", "node"];
+/// Fields of requests that have resource names. A test of `neighbours` in the testbed fails for a
+/// text that this module does not find, unless its list says that the text names no other fleet.
+const NAMING: [&str; 7] = ["earlier_names", "name", "names", "parent", "fleet", "agent", "node"];
 
 /// Beginnings of resource names. Other texts in the [`NAMING`] fields name nothing of the cluster.
 const COLLECTIONS: [&str; 5] = ["notifiers/", "fleets/", "nodes/", "grants/", "tokens/"];
@@ -48,6 +49,10 @@ pub struct Names {
     pub fields: BTreeSet<String>,
     /// The agents behind the model routes in the request, each as `FLEET/AGENT`.
     pub providers: BTreeSet<String>,
+    /// Pairs of a fleet in the request and one of its callers, both as ids.
+    pub callers: BTreeSet<(String, String)>,
+    /// The idempotency key; empty for none.
+    pub request_id: String,
 }
 
 /// Returns the descriptor of a method by its path, `/package.Service/Method`.
@@ -77,7 +82,8 @@ impl Names {
     /// Returns the names in the first request of a method; none if the bytes are no such request.
     pub fn of_request(path: &str, bytes: &[u8]) -> Option<Self> {
         let mut request = DynamicMessage::decode(method(path)?.input(), bytes).ok()?;
-        let mut names = Self::default();
+        let request_id = text(&request, "request_id").unwrap_or_default();
+        let mut names = Self { request_id, ..Self::default() };
         names.collect(&mut request, "");
         Some(names)
     }
@@ -93,6 +99,8 @@ impl Names {
         let new_fleet = stated("fleet_id").map(|id| format!("fleets/{id}"));
         let parent: String = new_fleet.as_deref().or(stated("parent")).unwrap_or(parent).into();
         self.subjects.extend(new_fleet);
+        let fleet = if parent.is_empty() { stated("name").unwrap_or_default() } else { &parent };
+        let fleet = fleet_core::model::fleet_in(fleet).unwrap_or_default().to_owned();
         self.subjects
             .extend(stated("agent_id").map(|id| [parent.as_str(), "/agents/", id].concat()));
         self.subjects.extend(stated("grant_id").map(|id| format!("grants/{id}")));
@@ -113,6 +121,10 @@ impl Names {
                             self.subjects.insert(text.clone());
                         }
                     }
+                    Value::String(caller) if name == "callers" => {
+                        self.callers.insert((fleet.clone(), caller.clone()));
+                        self.fields.insert(name.to_owned());
+                    }
                     Value::Message(inner) if ENTERED.contains(&inner.descriptor().name()) => {
                         self.collect(inner, &parent);
                     }
@@ -131,6 +143,7 @@ fn hide_values(message: &mut DynamicMessage) {
     if matches!(descriptor.name(), "AgentSpec" | "Fleet") {
         message.clear_field_by_name("config_json");
         message.clear_field_by_name("command");
+        message.clear_field_by_name("setup");
         if let Some(Value::Map(variables)) = message.get_field_by_name_mut("environment") {
             variables.values_mut().for_each(|value| *value = Value::String(String::new()));
         }

@@ -1,5 +1,6 @@
 //! Stops, resumes and undoes changes.
 
+use fleet_control::auth::links;
 use fleet_core::{
     ChangeState, ChangeStep, Fleet, Operation, Rejection, State, SteerChange,
     model::{Rollout, Rollouts},
@@ -125,6 +126,7 @@ impl Api {
             crate::fleet::check_allowed(state, &Operation::SteerChange(undo.clone()))
                 .map_err(|it| from_rejection(&it))?;
             let rehearsed = undo.rehearse_undo(state).map_err(|it| from_rejection(&it))?;
+            links::check_changed(state, &name, &rehearsed.draft.asked().models)?;
             let effects = effects(state, &rehearsed, &[], &self.host_view(state));
             let is_undone = |it: &Rollout| it.number == change.number;
             let undone = self.show_changes(state, &state.draft(fleet), is_undone).pop();

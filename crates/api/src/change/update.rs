@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use fleet_control::auth::links;
 use fleet_control::proposer::voter_too_old;
 use fleet_core::{
     Agent as Record, ChangeFleet, ChangedAgent, Operation, RULES_OF_CHANGES,
@@ -327,6 +328,9 @@ impl Api {
         updated.warnings = self.raft.read(|state| self.tuning_warnings(state, named));
         updated.warnings.extend(self.review_change(&op, &defaults, &bundles).await?);
         audit::name_changes(&name, &updated.fleet_fields, &updated.effects);
+        if !op.agents_only {
+            self.raft.read(|state| links::check_changed(state, &name, &op.models))?;
+        }
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.
         self.raft.read(|it| check_allowed(it, &operation)).map_err(|it| from_rejection(&it))?;

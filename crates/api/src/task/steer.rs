@@ -283,7 +283,7 @@ impl Api {
         request: &impl Name,
     ) -> Result<v1::TaskReport, Status> {
         let mut filter: Filter<'_> = Filter::parse(caller, &order)?;
-        let key: Option<RequestId> = resource::parse_request_id(order.request_id)?;
+        let key: Option<RequestId> = crate::stored_id(order.request_id)?;
         let key: Option<&RequestId> = key.as_ref().filter(|_| !order.validate_only);
         filter.first_call = self.read(|state| state.requests().get(key?).cloned()).await?;
         if order.action == Action::Retry {

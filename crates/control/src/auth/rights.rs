@@ -2,15 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use fleet_core::{
-    State,
-    model::{
-        GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Viewer},
-        Provider, fleet_in,
-    },
+use fleet_core::model::{
+    GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Viewer},
+    Right, fleet_in,
 };
 use fleet_proto::error::status;
-use fleet_types::AgentId;
 use tonic::{Code, Status};
 
 use self::Scope::{Cluster, Listed, Named};
@@ -58,6 +54,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("AccessService/LinkChannel", OWN, Named),
     ("AccessService/ListWaitingPersons", OWN, Named),
     ("AccessService/AdmitPerson", OWN, Named),
+    ("AccessService/GetActivity", READ_OR_OWN, Named),
     ("AgentService/ListAgents", FIND, Listed),
     ("AgentService/GetAgent", FIND, Named),
     ("AgentService/ExplainAgent", READ, Named),
@@ -90,6 +87,15 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ClusterService/PlanRebalance", READ, Cluster),
     ("ClusterService/SetMovePolicy", OPERATE, Cluster),
     ("ClusterService/StartRebalance", OPERATE, Cluster),
+    ("ConversationService/ListConversations", OWN, Named),
+    ("ConversationService/GetConversation", OWN, Named),
+    ("ConversationService/ExportConversations", OWN, Named),
+    ("ConversationService/TakeOverConversation", OWN, Named),
+    ("ConversationService/AnswerConversation", OWN, Named),
+    ("ConversationService/HandBackConversation", OWN, Named),
+    ("ConversationService/BlockGuest", OWN, Named),
+    ("ConversationService/UnblockGuest", OWN, Named),
+    ("ConversationService/EraseGuest", OWN, Named),
     ("EventService/ListEvents", READ_OR_OWN, Listed),
     ("FleetService/ListFleets", READ_OR_OWN, Listed),
     ("FleetService/GetFleet", READ_OR_OWN, Named),
@@ -97,6 +103,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("FleetService/GetFiles", DEPLOY, Named),
     ("FleetService/DeleteFleet", DEPLOY, Named),
     ("GrantService/GetCaller", ANY, Listed),
+    ("GrantService/AcceptInvitation", ANY, Listed),
     ("HomeService/ListHomes", READ, Named),
     ("HomeService/GetImportRules", DEPLOY, Listed),
     ("HomeService/AcceptHome", DEPLOY, Named),
@@ -108,6 +115,10 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("HomeService/ListHomeFiles", DEPLOY, Named),
     ("HomeService/RemoveHomeFiles", DEPLOY, Named),
     ("HomeService/PurgeHome", DEPLOY, Named),
+    ("HostingService/ListFleetSummaries", READ_OR_OWN, Listed),
+    ("HostingService/GetBotForm", OWN, Named),
+    ("HostingService/EditBot", OWN, Named),
+    ("HostingService/UndoBotEdit", OWN, Named),
     // Each step of a manifest passes the gate again, as a call that names its fleet.
     ("ManifestService/PlanManifest", DEPLOY, Listed),
     ("ManifestService/ApplyManifest", DEPLOY, Listed),
@@ -152,6 +163,14 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("WatchService/Watch", READ, Listed),
 ];
 
+/// Beginnings of the methods that need a right beside the role.
+const FURTHER: &[(&str, Right)] = &[
+    ("ConversationService/", Right::Conversations),
+    ("HostingService/GetBotForm", Right::Edit),
+    ("HostingService/EditBot", Right::Edit),
+    ("HostingService/UndoBotEdit", Right::Edit),
+];
+
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
 const OPENING: [&str; 13] = [
@@ -174,6 +193,10 @@ const OPENING: [&str; 13] = [
 /// audit gets their entries while they run.
 pub(super) const VISITING: [&str; 2] = ["SendMessage", "TailAgentLogs"];
 
+/// Methods that an open page repeats. Their calls share entries as those of [`VISITING`] do.
+pub(super) const REPEATED: [&str; 4] =
+    ["ListConversations", "GetConversation", "ExportConversations", "AnswerConversation"];
+
 /// Beginnings of the names of the methods that change nothing of the cluster. A task names its
 /// submitter itself, and tasks would push all other entries out of the audit.
 const READING: [&str; 8] = ["Upload", "Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
@@ -193,6 +216,7 @@ pub(super) struct Rights<'a> {
     pub(super) action: &'a str,
     pub(super) audited: Audited,
     roles: Roles,
+    further: Option<Right>,
     scope: Scope,
     /// True if agents may call the method.
     is_for_agents: bool,
@@ -204,27 +228,9 @@ fn refusal(caller: &Caller, why: &str) -> Status {
     status(Code::PermissionDenied, "NOT_ALLOWED", message, &[("subject", &name)])
 }
 
-fn limited(caller: &Caller, what: &str) -> Status {
+pub(super) fn limited(caller: &Caller, what: &str) -> Status {
     let fleets: Vec<&str> = caller.fleets().iter().map(|fleet| fleet.as_str()).collect();
     refusal(caller, &format!("covers only fleet {}, and {what}", fleets.join(", ")))
-}
-
-/// Refuses a route to an agent outside the caller's grant, unless a fleet of the grant has a route
-/// to that agent already. Otherwise a deployer could reach the agents of every fleet.
-pub(super) fn check_providers(
-    state: &State,
-    caller: &Caller,
-    providers: &BTreeSet<String>,
-) -> Result<(), Status> {
-    let has_route = |provider: &Provider| {
-        let own = caller.fleets().iter().filter_map(|name| state.fleets().get(name));
-        own.flat_map(|fleet| fleet.models.routes.values()).any(|it| it.provider == *provider)
-    };
-    let mut agents = providers.iter().filter_map(|name| name.parse::<AgentId>().ok());
-    match agents.find(|it| !caller.sees(&it.fleet) && !has_route(&Provider::Agent(it.clone()))) {
-        Some(agent) => Err(limited(caller, &format!("a new route leads to agent {agent}"))),
-        None => Ok(()),
-    }
 }
 
 impl Caller {
@@ -254,6 +260,7 @@ impl<'a> Rights<'a> {
                 action,
                 audited: Audited::Never,
                 roles: READ,
+                further: None,
                 scope: Cluster,
                 is_for_agents: false,
             };
@@ -265,13 +272,14 @@ impl<'a> Rights<'a> {
                 action,
                 audited: Audited::Never,
                 roles,
+                further: None,
                 scope: Listed,
                 is_for_agents: false,
             };
         };
         let row = RIGHTS.iter().find(|(method, ..)| *method == name);
         let (roles, scope) = row.map_or((&[][..], Cluster), |(_, roles, scope)| (*roles, *scope));
-        let audited = if OPENING.contains(&action) {
+        let audited = if OPENING.contains(&action) || name.starts_with("ConversationService/") {
             Audited::Before
         } else if VISITING.contains(&action) {
             Audited::Meanwhile
@@ -283,7 +291,8 @@ impl<'a> Rights<'a> {
         // A retry would avoid the limits of delegation, and a filter would reveal names.
         let is_for_agents = name.starts_with("TaskService/")
             && !matches!(action, "RetryTask" | "RetryTasks" | "CancelTasks");
-        Self { action, audited, roles, scope, is_for_agents }
+        let further = FURTHER.iter().find(|(start, _)| name.starts_with(start)).map(|it| it.1);
+        Self { action, audited, roles, further, scope, is_for_agents }
     }
 
     /// Refuses a caller who may not call the method for any fleet.
@@ -300,6 +309,10 @@ impl<'a> Rights<'a> {
                 role.as_str(),
                 needed.join(" or ")
             );
+            return Err(refusal(caller, &why));
+        }
+        if let Some(right) = self.further.filter(|right| !caller.may(*right)) {
+            let why = format!("lacks `--may {}`, which {action} needs", right.as_str());
             return Err(refusal(caller, &why));
         }
         if *scope == Cluster && caller.is_limited() {

@@ -19,12 +19,16 @@ use super::{
     admission::certificates_ended,
     caller::Caller,
     gate::{Gate, HOPS_HEADER, Serve},
-    grants, messages, revocable,
-    rights::{self, Audited, Rights},
+    grants,
+    links::{self, LIMITED_CALLER},
+    messages,
+    request_ids::{self, NAMESPACE},
+    revocable,
+    rights::{Audited, Rights},
 };
 use crate::{
     network::methods::{Answerer, Method},
-    proposer::{AUDIT, BY_ADMIN},
+    proposer::{AUDIT, BY_ADMIN, OF_FLEET},
 };
 
 /// Pause between two checks whether the caller of an open stream still has its rights.
@@ -42,6 +46,8 @@ impl Gate {
         let rights = Rights::of(&path);
         let is_ours = path.starts_with("/fleet.v1.");
         let mut note = None;
+        let mut fleet = None;
+        let mut namespace = None;
         if is_ours && (caller.is_limited() || rights.audited != Audited::Never) {
             let (first, body) = messages::peek(std::mem::take(request.body_mut())).await?;
             *request.body_mut() = body;
@@ -51,12 +57,17 @@ impl Gate {
                     "the request is too large, or is no valid message",
                 ));
             }
-            let Names { subjects, fields, providers } = names.unwrap_or_default();
-            rights.check_fleets(&caller, &subjects)?;
-            if let Some(raft) = &self.raft {
-                raft.read(|state| rights::check_providers(state, &caller, &providers))?;
+            let names = names.unwrap_or_default();
+            fleet = caller.fleet_among(&names.subjects).cloned();
+            if let Some(raft) = self.raft.as_ref().filter(|_| caller.is_limited()) {
+                raft.read(|state| links::check_stated(state, &caller, &names))?;
+                let is_plain = raft.read(|it| request_ids::stays_plain(it, &names.request_id));
+                namespace = fleet.clone().filter(|_| !is_plain);
             }
-            note = Some(AuditNote::new(&caller.name(), rights.action, &subjects, &fields));
+            let Names { subjects, fields, .. } = names;
+            rights.check_fleets(&caller, &subjects)?;
+            note =
+                Some(AuditNote::new(&caller.name_with_person(), rights.action, &subjects, &fields));
         }
         if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
             Box::pin(self.record(&caller, &note)).await?;
@@ -70,8 +81,10 @@ impl Gate {
         request.headers_mut().remove(HOPS_HEADER);
         request.extensions_mut().insert(caller.clone());
         let by_admin: bool = caller.role() == GrantRole::Admin;
+        let limited = caller.is_limited().then(|| caller.clone());
         let serve = move |request| {
-            BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)))
+            let call = BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)));
+            LIMITED_CALLER.scope(limited, OF_FLEET.scope(fleet, NAMESPACE.scope(namespace, call)))
         };
         let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
         // A wait can outlast its grant, and its answer has no values.

@@ -22,11 +22,17 @@ use tonic_prost::ProstCodec;
 use crate::api::assert_refused;
 
 /// Methods that a worker refuses to everybody, because they carry secrets.
-const FOR_VOTERS: [&str; 4] =
-    ["ReplaceSealingKey", "CreateNotifier", "SetSecret", "SetBackupTarget"];
+const FOR_VOTERS: [&str; 6] = [
+    "SetLoginProvider",
+    "ReplaceSealingKey",
+    "CreateNotifier",
+    "SetSecret",
+    "EditBot",
+    "SetBackupTarget",
+];
 
 /// Returns the public methods that need a credential.
-fn methods() -> Vec<MethodDescriptor> {
+pub fn methods() -> Vec<MethodDescriptor> {
     let pool = DescriptorPool::decode(fleet_proto::DESCRIPTORS).unwrap();
     let services = pool.services().filter(|it| it.package_name() == "fleet.v1");
     let services = services.filter(|it| it.name() != "JoinService");
@@ -94,8 +100,10 @@ fn table_of_roles() -> String {
 /// Creates grants. Returns the role of each, whether it is limited to `own`, and its header.
 async fn grant_every_role(bed: &Testbed) -> Vec<(&'static str, bool, String)> {
     let token = async |name: &str, role: &str, fleets: &[&str]| {
+        let may: &[&str] =
+            if matches!(role, "owner" | "deployer") { &["conversations", "edit"] } else { &[] };
         let role = GrantRole::from_str_name(&format!("GRANT_ROLE_{}", role.to_uppercase()));
-        format!("Bearer {}", bed.grant(name, role.unwrap(), fleets).await)
+        format!("Bearer {}", bed.grant_with(name, role.unwrap(), fleets, may).await)
     };
     let mut grants = vec![("admin", false, token("admin", "admin", &[]).await)];
     for role in ["viewer", "caller", "operator", "deployer"] {

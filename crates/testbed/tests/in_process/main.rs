@@ -1,6 +1,7 @@
 //! The one program that holds all tests in one process, so that cargo links the tests once.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
+mod allowed_hosts;
 mod api;
 mod bad_input;
 mod balance;
@@ -12,14 +13,17 @@ mod callers;
 mod chat_clients;
 mod chat_repeats;
 mod condition;
+mod conversations;
 mod days;
 mod delegation;
+mod domain;
 mod entry_sizes;
 mod fencing;
 mod grants;
 mod harness;
 mod healing;
 mod health;
+mod hosting;
 mod http_api;
 mod http_tasks;
 mod loops;
@@ -29,6 +33,7 @@ mod mistakes;
 mod model_counts;
 mod models;
 mod moves;
+mod neighbours;
 mod old_clients;
 mod outages;
 mod owners;
@@ -37,6 +42,7 @@ mod routes;
 mod schedules;
 mod sealing_key;
 mod signs;
+mod start_times;
 mod stored_webhooks;
 mod task_files;
 mod task_filters;
