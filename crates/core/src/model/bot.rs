@@ -21,6 +21,8 @@ pub struct Bot {
     pub allow: Vec<String>,
     /// Most messages of one guest on one day; 0 for the default.
     pub guest_messages_per_day: u32,
+    /// Seconds after its last message at which a conversation is erased; 0 for never.
+    pub forget_after_s: u64,
     /// Accounts, sorted by the names of their chat services.
     pub channels: Vec<(String, BotChannel)>,
 }
@@ -54,6 +56,36 @@ pub struct BotChannel {
     pub me: Vec<String>,
     /// Ids of invited guests, sorted.
     pub invited: Vec<String>,
+}
+
+impl Bot {
+    /// Returns the audiences that the owner may choose, because they give nobody more abilities.
+    ///
+    /// The audience `me` has all abilities, and a wider audience would get those in `allow`.
+    pub fn audiences_for_owner(&self) -> &'static [Audience] {
+        use Audience::{Everyone, Invited, Me};
+        match (self.audience, self.allow.is_empty()) {
+            (Me, true) => &[Me, Invited, Everyone],
+            (Me, false) => &[Me],
+            (Invited, false) => &[Invited],
+            (Invited, true) | (Everyone, _) => &[Invited, Everyone],
+        }
+    }
+
+    /// Returns these settings with those values of `edited` that the owner may write.
+    #[must_use]
+    pub fn with_form_of(&self, edited: &Self) -> Self {
+        let mut mixed = self.clone();
+        mixed.persona.clone_from(&edited.persona);
+        mixed.apology.clone_from(&edited.apology);
+        mixed.audience = edited.audience;
+        for (name, channel) in &mut mixed.channels {
+            if let Some((_, new)) = edited.channels.iter().find(|(other, _)| other == name) {
+                channel.invited.clone_from(&new.invited);
+            }
+        }
+        mixed
+    }
 }
 
 impl AgentSpec {

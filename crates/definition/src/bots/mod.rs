@@ -75,6 +75,10 @@ impl Runtimes {
             return Err(Mistake::new("", why));
         };
         table.check(runtime, bot)?;
+        if bot.forget_after_s > 0 && definition.history.is_none() {
+            let why = format!("runtime {runtime} cannot erase conversations: remove the key");
+            return Err(Mistake::new("forget_after_s", why));
+        }
         BotSettings::new(definition, table, bot, home)
             .map_err(|why| Mistake::new("", format!("the definition of runtime {runtime}: {why}")))
     }
@@ -136,6 +140,15 @@ impl NodeContext {
             let why = format!(
                 "the leader's definition of runtime {runtime} does not fit the bot: give all nodes \
                  the same runtime file"
+            );
+            return Err(Refusal::new(Fault::Node, why));
+        }
+        let history = settings.definition.history.as_ref();
+        let node = crate::template::Variables::node(&installed.variables);
+        if settings.bot.forget_after_s > 0 && history.is_some_and(|it| !it.is_installed(&node)) {
+            let why = format!(
+                "{runtime} {} on node {} would ignore `forget_after`: install {runtime} there again",
+                installed.version, self.node_name
             );
             return Err(Refusal::new(Fault::Node, why));
         }

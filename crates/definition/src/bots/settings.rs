@@ -141,13 +141,16 @@ impl Values {
 /// Returns the settings that the runtime's tuning carries out, as JSON.
 fn for_tuning(bot: &Bot) -> String {
     let me: BTreeMap<_, _> = bot.channels.iter().map(|(name, it)| (name, &it.me)).collect();
-    let all = json!({
+    let mut all = json!({
         "audience": bot.audience_name(),
         "apology": bot.apology_in_force(),
         "allow": bot.allow,
         "guest_messages_per_day": bot.guest_limit_in_force(),
         "me": me,
     });
+    if bot.forget_after_s > 0 {
+        all["forget_after_s"] = bot.forget_after_s.into();
+    }
     all.to_string()
 }
 
@@ -171,7 +174,8 @@ impl<'a> BotSettings<'a> {
 
     /// Returns the tuning and the name of its part without which the bot must not run.
     pub(super) fn guard(&self) -> Option<(&Tuning, &str)> {
-        let part = self.table.tuning.as_deref().filter(|_| self.bot.has_guests());
+        let is_needed = self.bot.has_guests() || self.bot.forget_after_s > 0;
+        let part = self.table.tuning.as_deref().filter(|_| is_needed);
         self.definition.tuning.as_ref().zip(part)
     }
 

@@ -21,7 +21,7 @@ pub struct BotTable {
     /// Folder in HOME for the skills.
     pub(super) skills: String,
     /// Environment variable that tells the tuning about audience, apology and limits.
-    pub(super) variable: String,
+    pub variable: String,
     /// Part of the tuning without which a bot with guests does not start.
     pub(super) tuning: Option<String>,
     /// Abilities that an owner can open to guests.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use fleet_proto::{
-    convert::{bots::audience, files::reference},
+    convert::{bots::audience, files::reference, hosting::OwnerKey},
     v1::{Bot, BotChannel},
 };
 use fleet_text::{Content, Document, Entry, Fault, Node, Text, TextError};
@@ -35,8 +35,18 @@ pub(crate) struct BotEntry {
     allow: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     guest_messages_per_day: Option<u32>,
+    #[serde(deserialize_with = "fleet_text::amount::seconds", serialize_with = "with_unit")]
+    #[serde(skip_serializing_if = "is_default")]
+    forget_after: u64,
     #[serde(skip_serializing_if = "is_default")]
     channels: BTreeMap<String, ChannelEntry>,
+    /// Keys whose values in the manifest apply only to a new bot.
+    #[serde(deserialize_with = "owner_keys", skip_serializing)]
+    leave_to_owner: Vec<OwnerKey>,
+}
+
+fn with_unit<S: serde::Serializer>(seconds: &u64, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&fleet_text::words::duration(*seconds))
 }
 
 /// The long form of a persona.
@@ -122,6 +132,13 @@ fn words<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     from.deserialize_any(Words)
 }
 
+fn owner_keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<OwnerKey>, D::Error> {
+    let unknown =
+        |name| format!("an owner edits no `{name:.40}`: use persona, apology or audience");
+    let parse = |name: String| OwnerKey::named(&name).ok_or_else(|| Error::custom(unknown(name)));
+    words(from)?.into_iter().map(parse).collect()
+}
+
 /// Reads a persona from the file `from`.
 ///
 /// # Errors
@@ -142,6 +159,13 @@ pub fn read_persona(from: &str, beside: &mut dyn Folder) -> Result<String> {
 }
 
 impl BotEntry {
+    /// Gives a stated bot the present values of the keys that are left to its owner.
+    pub(crate) fn keep_owner_keys(&self, present: Option<&Bot>, stated: Option<&mut Bot>) {
+        if let Some((present, stated)) = present.zip(stated) {
+            self.leave_to_owner.iter().for_each(|key| key.copy(present, stated));
+        }
+    }
+
     /// Returns the most bytes that the persona's file adds to the specification.
     pub(super) fn unread_bytes(&self) -> usize {
         if matches!(self.persona, Some(TextOr::Map(_))) { PERSONA_BYTES_MAX } else { 0 }
@@ -156,8 +180,9 @@ impl BotEntry {
         let text = match &self.persona {
             None => return Ok(()),
             Some(TextOr::Text(text)) if looks_like_path(text) => bail!(
-                "{text:?} looks like a path: write {{from: {text}}} to read that file, or \
-                 {{text: {text}}}"
+                "{text:?} looks like a path: write {{from: {}}} to read that file, or \
+                 {{text: {text}}}",
+                text.trim_start_matches('@')
             ),
             Some(TextOr::Text(text)) => text,
             Some(TextOr::Map(source)) => match (&source.from, &source.text) {
@@ -200,6 +225,7 @@ impl BotEntry {
             apology,
             allow,
             guest_messages_per_day: self.guest_messages_per_day.unwrap_or_default(),
+            forget_after_s: self.forget_after,
             channels: channels.into_iter().map(channel).collect(),
         })
     }
@@ -221,7 +247,9 @@ impl From<Bot> for BotEntry {
             skills: bot.skills.map(|set| TextOr::Text(set.digest)),
             apology: bot.apology,
             allow: bot.allow,
+            leave_to_owner: Vec::new(),
             guest_messages_per_day: stated(bot.guest_messages_per_day),
+            forget_after: bot.forget_after_s,
             channels: bot.channels.into_iter().map(channel).collect(),
         }
     }

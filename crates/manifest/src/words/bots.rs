@@ -1,18 +1,29 @@
 //! Says how a definition changes a bot.
 
-use fleet_proto::v1::AgentSpec;
+use fleet_client::lookup::display_agent;
+use fleet_proto::{
+    convert::hosting::OwnerKey,
+    v1::{Agent, AgentSpec},
+};
 
 use crate::session::Note;
 
-/// Warns if a bot is to lose its settings or a channel, or is to open itself further to guests.
+/// Warns if a bot is to lose settings, conversations or a channel, or is to open itself further.
 pub(crate) fn warn_of_changes(
     note: Note<'_>,
     agent: &str,
     present: &AgentSpec,
     stated: &AgentSpec,
 ) {
-    let Some(old) = &present.bot else { return };
     let warn = |words: &str| note(format!("warning: agent {agent} is to {words}"));
+    let retention = |spec: &AgentSpec| {
+        spec.bot.as_ref().map(|it| it.forget_after_s).filter(|it| *it > 0).unwrap_or(u64::MAX)
+    };
+    if retention(stated) < retention(present) {
+        let time = fleet_text::words::duration(retention(stated));
+        warn(&format!("erase all conversations that have been quiet for {time}"));
+    }
+    let Some(old) = &present.bot else { return };
     let Some(new) = &stated.bot else {
         return warn("lose `bot`, with its persona, its channels and the protection of guests");
     };
@@ -23,10 +34,31 @@ pub(crate) fn warn_of_changes(
             old.audience_name()
         ));
     }
+    if new.has_guests() && !old.has_guests() {
+        warn("show guests the skills and the AGENTS.md in its workspace, which may be private");
+    }
+    if new.persona.is_empty() && !old.persona.is_empty() {
+        warn("lose its persona");
+    }
     for ability in new.allow.iter().filter(|it| new.has_guests() && !old.allow.contains(it)) {
         warn(&format!("open {ability:?} to its guests"));
     }
     for channel in old.channels.keys().filter(|it| !new.channels.contains_key(*it)) {
         warn(&format!("lose the channel {channel}"));
+    }
+}
+
+/// Warns of each value that the owner of a bot has written, and that a manifest replaces.
+pub(crate) fn warn_of_overwritten_edits(note: Note<'_>, present: &Agent, stated: &AgentSpec) {
+    let Some(old) = present.spec.as_ref().and_then(|spec| spec.bot.as_ref()) else { return };
+    for name in &present.owner_edited_keys {
+        let Some(key) = OwnerKey::named(name) else { continue };
+        if stated.bot.as_ref().is_none_or(|new| key.digest(new) != key.digest(old)) {
+            note(format!(
+                "warning: the owner of {} has edited `bot.{name}`, and the manifest overwrites \
+                 that edit; to keep it, add {name} to `bot.leave_to_owner`",
+                display_agent(&present.name)
+            ));
+        }
     }
 }

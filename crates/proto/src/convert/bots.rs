@@ -16,6 +16,8 @@ use crate::{error::invalid_field, v1};
 
 const DEFAULT_APOLOGY: &str = "Sorry, I cannot answer right now. Please try again later.";
 const DEFAULT_GUEST_MESSAGES: u32 = 100;
+/// From an hour to a hundred years. The minimum catches a number of days without its unit.
+const FORGET_AFTER_S: std::ops::RangeInclusive<u64> = 3_600..=100 * 365 * 86_400;
 
 impl v1::Bot {
     /// Returns whether people beside the owner may write to the bot.
@@ -97,6 +99,15 @@ pub(super) fn secret_text(name: Option<&SecretName>) -> String {
     name.map(ToString::to_string).unwrap_or_default()
 }
 
+/// Returns an audience as a value of the API.
+pub fn show_audience(audience: Audience) -> v1::bot::Audience {
+    match audience {
+        Audience::Me => v1::bot::Audience::Me,
+        Audience::Invited => v1::bot::Audience::Invited,
+        Audience::Everyone => v1::bot::Audience::Everyone,
+    }
+}
+
 /// Returns the settings of a bot as an API message.
 pub fn bot(bot: &Bot) -> v1::Bot {
     let channel = |it: &BotChannel| v1::BotChannel {
@@ -108,18 +119,14 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         me: it.me.clone(),
         invited: it.invited.clone(),
     };
-    let audience = match bot.audience {
-        Audience::Me => v1::bot::Audience::Me,
-        Audience::Invited => v1::bot::Audience::Invited,
-        Audience::Everyone => v1::bot::Audience::Everyone,
-    };
     v1::Bot {
         persona: bot.persona.clone(),
         skills: files::reference(&bot.skills),
-        audience: audience.into(),
+        audience: show_audience(bot.audience).into(),
         apology: bot.apology.clone(),
         allow: bot.allow.clone(),
         guest_messages_per_day: bot.guest_messages_per_day,
+        forget_after_s: bot.forget_after_s,
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
     }
 }
@@ -214,6 +221,11 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
     };
     let messages = bot.guest_messages_per_day as usize;
     check_count("guest_messages_per_day", messages, GUEST_MESSAGES_MAX as usize, "messages")?;
+    let seconds = bot.forget_after_s;
+    if seconds != 0 && !FORGET_AFTER_S.contains(&seconds) {
+        let why = format!("is {seconds} s: use a time from 1 hour to 100 years, like 30d");
+        return Err(invalid("forget_after_s", why));
+    }
     check_count("channels", bot.channels.len(), BOT_ENTRIES_MAX, "entries")?;
     let channels = bot.channels.iter().map(|(name, channel)| parse_channel(name, channel));
     Ok(Bot {
@@ -223,6 +235,7 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         apology: parse_text("apology", bot.apology, APOLOGY_BYTES_MAX)?,
         allow: parse_words("allow", &bot.allow, BOT_ENTRIES_MAX)?,
         guest_messages_per_day: bot.guest_messages_per_day,
+        forget_after_s: bot.forget_after_s,
         channels: channels.collect::<Result<_, _>>()?,
     })
 }

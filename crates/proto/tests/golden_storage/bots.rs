@@ -24,6 +24,7 @@ fn draft(audience: Audience) -> AgentDraft {
         apology: "sorry".into(),
         allow: vec!["web".into()],
         guest_messages_per_day: 7,
+        forget_after_s: 0,
         channels: vec![("slack".into(), channel)],
     };
     let spec = AgentSpec { bot: Some(Box::new(bot)), ..spec() };
@@ -36,4 +37,12 @@ pub fn operation() -> Operation {
         agents: [Audience::Me, Audience::Invited, Audience::Everyone].map(draft).into(),
         admission: Admission::Unchecked,
     })
+}
+
+/// Creates a bot that forgets its conversations.
+pub fn forgetting() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    draft.spec.bot.as_mut().unwrap().forget_after_s = 86_400;
+    let admission = Admission::Unchecked;
+    Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
 }

@@ -55,6 +55,9 @@ pub struct BotOptions {
     #[arg(long, value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(GUEST_MESSAGES_MAX)))]
     guest_messages_per_day: Option<u32>,
+    /// Erase each conversation this long after its last message, like 30d; 0 for never
+    #[arg(long, value_name = "DURATION", value_parser = crate::args::seconds)]
+    forget_after: Option<u64>,
 }
 
 /// Options that take settings from a bot.
@@ -150,6 +153,7 @@ impl BotOptions {
         bot.audience = self.audience.map_or(bot.audience, i32::from);
         bot.apology = self.apology.unwrap_or(bot.apology);
         bot.allow.extend(self.allow);
+        bot.forget_after_s = self.forget_after.unwrap_or(bot.forget_after_s);
         bot.guest_messages_per_day =
             self.guest_messages_per_day.unwrap_or(bot.guest_messages_per_day);
         Ok(bot)
@@ -201,6 +205,9 @@ pub fn lines(bot: &Bot) -> String {
         ("skills", output::files(bot.skills.as_ref())),
         ("apology", beginning(bot.apology_in_force())),
     ];
+    if bot.forget_after_s > 0 {
+        facts.push(("forget_after", output::duration(bot.forget_after_s)));
+    }
     for (name, channel) in &bot.channels {
         let keys = channel.stated().map(|(key, value)| format!("{key}={value}"));
         facts.push(("channel", Vec::from_iter([name.clone()].into_iter().chain(keys)).join(",")));

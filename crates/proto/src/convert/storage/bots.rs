@@ -22,6 +22,7 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         apology: bot.apology.clone(),
         allow: bot.allow.clone(),
         guest_messages_per_day: bot.guest_messages_per_day,
+        forget_after_s: bot.forget_after_s,
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
     }
 }
@@ -48,6 +49,7 @@ pub(super) fn get_bot(bot: wire::Bot) -> Result<Bot> {
         apology: bot.apology,
         allow: bot.allow,
         guest_messages_per_day: bot.guest_messages_per_day,
+        forget_after_s: bot.forget_after_s,
         channels: channels.collect::<Result<_>>()?,
     })
 }
