@@ -75,6 +75,9 @@ pub struct Definition {
     /// its HOME.
     #[serde(default)]
     pub forbidden_environment: Vec<String>,
+    /// Further variables that get the address of the proxy if the agent has `allowed_hosts`.
+    #[serde(default)]
+    pub(crate) proxy_variables: Vec<String>,
     /// Directories to create in HOME.
     #[serde(default)]
     pub directories: Vec<PathBuf>,
@@ -114,6 +117,8 @@ pub struct Definition {
     pub link: Option<crate::owners::Link>,
     /// Exchanges that list and admit waiting persons.
     pub persons: Option<crate::owners::Persons>,
+    /// The command for stored conversations.
+    pub history: Option<crate::history::History>,
     /// Texts in the log that reveal another live copy of the agent's session.
     #[serde(default)]
     pub double_run: Vec<String>,
@@ -444,6 +449,9 @@ pub struct Probe {
     /// Longest duration of one probe, in milliseconds.
     #[serde(default = "timeout_ms", deserialize_with = "amount::milliseconds")]
     pub timeout_ms: u64,
+    /// Longest time from the launch to the first good answer, in seconds; 0 for the runtime's time.
+    #[serde(default, deserialize_with = "crate::slow_starts::read_timeout")]
+    pub start_timeout_s: u64,
 }
 
 impl Probe {
@@ -550,6 +558,7 @@ impl PolicyTable {
     pub fn policy(&self, repair: Option<&Repair>) -> Policy {
         Policy {
             start_timeout_ms: self.start_timeout_s * 1_000,
+            start_advice: "",
             stop_timeout_ms: self.stop_timeout_s * 1_000,
             backoff_min_ms: self.backoff_min_ms,
             backoff_max_ms: self.backoff_max_s * 1_000,

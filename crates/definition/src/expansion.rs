@@ -146,6 +146,12 @@ impl Definition {
             fill("channels.installed", [&channels.installed], node)?;
             fill("channels.login", &channels.login, &with(agent, ["channel", "account"]))?;
         }
+        if let Some(history) = &self.history {
+            at("history.command", history.command.first().ok_or("name a program".to_owned()))?;
+            fill("history.command", &history.command, agent)?;
+            fill("history.requires", &history.requires, node)?;
+            fill("history.environment", history.environment.values(), agent)?;
+        }
         at("probe", check_probe(&self.probe, agent))?;
         self.liveness.iter().try_for_each(|it| at("liveness", check_probe(it, agent)))?;
         self.reload().iter().try_for_each(|it| at("secrets.reload", check_probe(it, agent)))?;

@@ -14,9 +14,11 @@
 //!
 //! `schema/` finds the keys and the files that a runtime would refuse or ignore.
 //! `owners.rs` says how the host links accounts and admits persons. `bots` maps the key `bot`.
+//! `history.rs` says how the host asks for stored conversations.
 //!
 //! `conversation.rs` describes requests to an agent, and `reply.rs` reads the answers.
 //! `expansion.rs` checks all texts of a definition before any agent needs them.
+//! `slow_starts.rs` gives agents the time that they state for their starts.
 #![forbid(unsafe_code)]
 
 pub mod bots;
@@ -30,6 +32,7 @@ pub mod conversation;
 pub mod definition;
 pub mod directives;
 mod expansion;
+pub mod history;
 pub mod idle;
 pub mod import;
 pub mod launch_plan;
@@ -39,11 +42,13 @@ pub mod outline;
 pub mod own_place;
 pub mod own_settings;
 pub mod owners;
+mod proxy;
 mod references;
 pub mod registry;
 pub mod reply;
 mod runner;
 pub mod schema;
+mod slow_starts;
 pub mod template;
 pub mod tuning;
 pub mod version_source;

@@ -66,7 +66,8 @@ impl TerminalSize {
 
 /// The main process of a running agent.
 pub struct AgentProcess {
-    pidfd: OwnedFd,
+    /// None if the agent does not run.
+    pidfd: Option<OwnedFd>,
     group: Group,
     /// Environment variables of the process.
     pub environment: BTreeMap<String, String>,
@@ -96,7 +97,13 @@ impl AgentProcess {
             return Err(io::Error::other("it is starting"));
         }
         let environment = variables(&fs::read(format!("/proc/{pid}/environ"))?);
-        Ok(Self { pidfd, group, environment })
+        Ok(Self { pidfd: Some(pidfd), group, environment })
+    }
+
+    /// Lets a command run in another control `group`, so that it works while the agent is frozen.
+    /// Without a `running` agent, the command gets namespaces of its own.
+    pub fn apart(running: Option<Self>, group: Group) -> Self {
+        Self { pidfd: running.and_then(|it| it.pidfd), group, environment: BTreeMap::new() }
     }
 }
 
@@ -227,8 +234,8 @@ impl BesideAgent {
         }
         let (reaper, far_end) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-        let [stdin, stdout, stderr] = &of_command;
-        send(&reaper, &"streams", &[&agent.pidfd, stdin, stdout, stderr].map(AsFd::as_fd))?;
+        let descriptors: Vec<_> = agent.pidfd.iter().chain(&of_command).map(AsFd::as_fd).collect();
+        send(&reaper, &"streams", &descriptors)?;
         let spec = LaunchSpec { is_beside: true, ..spec };
         let (report_launch, launched) = oneshot::channel();
         let (report_exit, exit) = oneshot::channel();

@@ -71,8 +71,11 @@ pub(crate) fn run(
     group: OwnedFd,
 ) -> io::Result<ExitCode> {
     let received = receive::<String>(&daemon)?.map(|(_, descriptors)| descriptors);
-    let Ok([agent, input, output, error]) = <[OwnedFd; 4]>::try_from(received.unwrap_or_default())
-    else {
+    let mut received = received.unwrap_or_default();
+    // An agent that does not run has no pidfd.
+    let agent = (received.len() > 3).then(|| received.remove(0));
+    let agent = agent.as_ref();
+    let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(received) else {
         return Err(io::Error::other("the daemon sent no streams for the command"));
     };
     dup2_stdin(input)?;
@@ -89,13 +92,13 @@ pub(crate) fn run(
     #[allow(unsafe_code, reason = "the command needs a copy of this process")]
     // SAFETY: this process has only one thread, so the copy inherits no lock that is held.
     let ForkResult::Parent { child } = (unsafe { fork() })? else {
-        return Ok(become_command(spec, denied, &readable, &agent));
+        return Ok(become_command(spec, denied, &readable, agent));
     };
     drop(readable);
     let mut reaper = Reaper { command: child, code: None, deaths, group };
     // The daemon sees the end of the output only when no process holds the streams any more.
     let released = dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null));
-    let watched = released.map_err(io::Error::from).and_then(|()| reaper.watch(&daemon, &agent));
+    let watched = released.map_err(io::Error::from).and_then(|()| reaper.watch(&daemon, agent));
     reaper.kill_descendants()?;
     watched?;
     Ok(reaper.code.and_then(|code| u8::try_from(code).ok()).unwrap_or(NOT_EXECUTED).into())
@@ -106,14 +109,14 @@ fn become_command(
     spec: &LaunchSpec,
     denied: &[BpfProgram],
     readable: &Readable,
-    agent: &OwnedFd,
+    agent: Option<&OwnedFd>,
 ) -> ExitCode {
-    let (error, code) =
-        match launch::confine(spec, denied, readable, Namespaces::OfAgent(agent.as_fd())) {
-            // The agent's log already names the protection that the kernel lacks.
-            Ok(_lacking) => execute(&spec.command, &spec.environment),
-            Err(failure) => (failure.error, NOT_EXECUTED),
-        };
+    let namespaces = agent.map_or(Namespaces::New, |it| Namespaces::OfAgent(it.as_fd()));
+    let (error, code) = match launch::confine(spec, denied, readable, namespaces) {
+        // The agent's log already names the protection that the kernel lacks.
+        Ok(_lacking) => execute(&spec.command, &spec.environment),
+        Err(failure) => (failure.error, NOT_EXECUTED),
+    };
     let program = spec.command.first().map(String::as_str).unwrap_or_default();
     // Ignore a failed write, because a panic would hide the exit code.
     let _ = writeln!(io::stderr(), "{program}: {error}");
@@ -145,7 +148,8 @@ struct Reaper {
 
 impl Reaper {
     /// Waits until the command ends, the agent ends, or the daemon closes its socket.
-    fn watch(&mut self, daemon: &OwnedFd, agent: &OwnedFd) -> io::Result<()> {
+    fn watch(&mut self, daemon: &OwnedFd, agent: Option<&OwnedFd>) -> io::Result<()> {
+        let agent = agent.unwrap_or(daemon);
         while self.collect()? && self.code.is_none() {
             let sources = [daemon.as_fd(), agent.as_fd(), self.deaths.as_fd()];
             let mut events = sources.map(|source| PollFd::new(source, PollFlags::POLLIN));

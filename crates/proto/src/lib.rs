@@ -12,6 +12,7 @@ mod attachments;
 mod chat_repeats;
 mod codec;
 pub mod convert;
+pub mod csv;
 pub mod error;
 pub mod inspect;
 pub mod json;
@@ -20,6 +21,7 @@ mod map_values;
 pub mod mask;
 pub mod node_report;
 pub mod problems;
+pub mod request_rule;
 pub mod resource;
 
 #[allow(missing_docs, clippy::all, clippy::too_many_lines, clippy::large_futures)]

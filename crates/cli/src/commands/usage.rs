@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
 use clap::Parser;
+pub(super) use fleet_client::lookup::tokens;
+use fleet_proto::csv::text_field;
 use fleet_proto::v1::{
     AgentUsage, BudgetUsage, ListUsageRequest, ListUsageResponse, TokenCounts,
     usage_service_client::UsageServiceClient,
@@ -86,13 +88,6 @@ fn sum<'a>(agents: impl IntoIterator<Item = &'a AgentUsage>) -> Numbers {
     agents.into_iter().map(|it| numbers(it.total)).fold(Numbers::default(), |sums, own| {
         std::array::from_fn(|at| sums[at].saturating_add(own[at]))
     })
-}
-
-/// Returns the tokens that count towards a budget.
-pub(super) fn tokens(it: &TokenCounts) -> u64 {
-    let kinds: [u64; 4] =
-        [it.input_tokens, it.cached_input_tokens, it.output_tokens, it.estimated_tokens];
-    kinds.into_iter().fold(0, u64::saturating_add)
 }
 
 /// Returns a cost as the table of usage shows it.
@@ -209,25 +204,6 @@ fn detailed(agents: &[AgentUsage], by_day: bool) -> String {
     columns(&[names, &COUNTS].concat(), rows)
 }
 
-/// Returns whether a spreadsheet might read a name as a formula, a number, a date or a boolean.
-fn looks_like_value(name: &str) -> bool {
-    const MONTHS: &str =
-        "january february march april may june july august september october november december";
-    let name: String = name.to_ascii_lowercase();
-    let word: &str = name.trim_end_matches(|it: char| !it.is_ascii_alphabetic());
-    let is_month: bool = word.len() >= 3 && MONTHS.split(' ').any(|it| it.starts_with(word));
-    name.starts_with(|it: char| !it.is_ascii_alphabetic())
-        || (is_month && word != name)
-        || matches!(&*name, "true" | "false")
-}
-
-/// Returns a name as a CSV field that stays text in a spreadsheet.
-fn text_field(name: &str) -> String {
-    let mark: &str = if looks_like_value(name) { "'" } else { "" };
-    // Some locales split lines at semicolons, where a new cell would begin inside the quotes.
-    format!("\"{mark}{}\"", name.replace('"', "\"\"").replace(';', ";'"))
-}
-
 fn csv(all: &ListUsageResponse, by_day: bool) -> String {
     let names: &str = if by_day { "day" } else { "route,model" };
     let mut lines: Vec<String> =
@@ -323,18 +299,6 @@ pub async fn run(global: &Global, args: Usage) -> Result<ExitCode> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_stay_text_in_a_spreadsheet() {
-        for name in ["=1+1", "+1", "-1", "@a", " =1", "007", "1e5", "3-4", "dec-1", "sept2", "TRUE"]
-        {
-            assert_eq!(text_field(name), format!("\"'{name}\""));
-        }
-        for name in ["", "gpt-5", "o3", "may", "market-1", "a,b"] {
-            assert_eq!(text_field(name), format!("\"{name}\""));
-        }
-        assert_eq!(text_field("a\";=1"), "\"a\"\";'=1\"");
-    }
 
     #[test]
     fn a_cost_says_what_it_lacks() {

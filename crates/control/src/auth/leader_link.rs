@@ -17,7 +17,7 @@ use fleet_raft::Node;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::rights::VISITING;
+use super::rights::{REPEATED, VISITING};
 use crate::{
     network::{
         forwarding::{Destination, ForwardedCall, Forwarder},
@@ -89,6 +89,7 @@ impl LeaderLink {
     pub(super) async fn record(&self, note: &AuditNote) -> Result<(), Status> {
         let share: Option<Duration> = match note.action.as_str() {
             "OpenConnection" => Some(CONNECTIONS_SHARE),
+            action if REPEATED.contains(&action) => Some(VISITS_SHARE),
             action => VISITING.contains(&action).then_some(VISITS_SHARE),
         };
         let key: SharedEntry = (note.caller.clone(), note.action.clone(), note.subjects.clone());

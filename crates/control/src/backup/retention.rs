@@ -21,6 +21,18 @@ pub fn indispensable<'a>(backups: &'a [Stored], damaged: &[String]) -> Vec<&'a S
     backups.iter().find(|it| !it.is_among(damaged)).into_iter().chain(sound).collect()
 }
 
+/// Returns the days until the data of today's backups is gone, if backups go on; 0 while they are off.
+pub fn days_kept(record: &Backups) -> u32 {
+    let Retention { last, hourly, daily, weekly } = record.target.retention;
+    let interval_ms = u64::from(record.target.interval_s) * 1_000;
+    // A rule counts only the periods that have a backup.
+    let spans = [(last, 0), (hourly, HOUR_MS), (daily, 24 * HOUR_MS), (weekly, WEEK_MS)]
+        .map(|(count, period_ms)| u64::from(count).saturating_mul(interval_ms.max(period_ms)));
+    // The leader deletes the data of a removed backup within another day.
+    let days = spans.into_iter().max().unwrap_or(0).div_ceil(24 * HOUR_MS) + 1;
+    if record.is_on { days.try_into().unwrap_or(u32::MAX) } else { 0 }
+}
+
 /// Returns the positions that the rules name, among the `backups` that are `eligible`.
 fn named(
     backups: &[Stored],
@@ -90,6 +102,16 @@ mod tests {
         let hours: Vec<(u64, u32)> = (0..=400).rev().map(|hour| (hour, 0)).collect();
         let retention = Retention { last: 1, hourly: 3, daily: 2, weekly: 3 };
         assert_eq!(kept_hours(&hours, retention), [400, 399, 398, 383, 335, 167]);
+    }
+
+    #[test]
+    fn rare_backups_hold_an_erased_text_for_longer() {
+        let mut record = Backups { is_on: true, ..Backups::default() };
+        for (hours, days) in [(1, 57), (168, 169)] {
+            record.target.interval_s = hours * 3_600;
+            assert_eq!(days_kept(&record), days);
+        }
+        assert_eq!(days_kept(&Backups { is_on: false, ..record }), 0);
     }
 
     #[test]

@@ -29,7 +29,7 @@ use crate::{
 /// Parts of the output that wait for the network.
 const PARTS_WAITING: usize = 16;
 /// Exit code of a command that got SIGKILL, as all processes of an agent do when the agent ends.
-const KILLED: i32 = 137;
+pub(super) const KILLED: i32 = 137;
 /// Time that the task of an agent gets to report the end of the agent.
 const REPORT_WAIT: Duration = Duration::from_millis(50);
 

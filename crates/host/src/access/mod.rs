@@ -9,6 +9,7 @@
 //! `attachments.rs` stores their files. `long_text.rs` shortens texts that a runtime would refuse.
 //! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
 //! `owners.rs` links accounts and admits persons, and `qr_image.rs` reads the codes to scan.
+//! `history.rs` asks about stored conversations, and `history_readers.rs` limits the readers.
 //! `open_calls.rs` limits the calls that outlast their callers.
 //!
 //! This folder may import every folder before it.
@@ -22,6 +23,8 @@ pub(crate) mod conversation;
 pub(crate) mod delivery;
 mod halting;
 mod held_response;
+mod history;
+mod history_readers;
 mod key;
 pub(crate) mod logs;
 mod long_text;

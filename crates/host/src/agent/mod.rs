@@ -8,6 +8,7 @@
 //! - `queueing.rs` joins the start queue.
 //! - `start.rs` prepares and launches a process, which `start_key.rs` identifies.
 //! - `preflight.rs` lets a newer version of the runtime check the agent's state first.
+//! - `setup.rs` launches the agent's setup first, if that is due.
 //! - `process.rs` takes over a launched or adopted process and explains its exit.
 //! - `probing.rs` decides when to probe, and `probe.rs` does it.
 //! - `log.rs` searches and shortens the log.
@@ -40,8 +41,9 @@ mod probing;
 mod process;
 mod queueing;
 mod served;
+mod setup;
 mod sleep;
-mod start;
+pub(crate) mod start;
 pub(crate) mod start_key;
 mod status;
 mod tuning;
@@ -160,6 +162,8 @@ pub(crate) struct Task {
     usage_at_launch: ProcessorUsage,
     /// True if the last launch was the repair command.
     is_repair: bool,
+    /// True if the last process was the agent's setup.
+    is_setup: bool,
     launching: Pending<Result<Launched, Refusal>>,
     emptying: Pending<()>,
     /// Exit of a process that init did not report, after a delay.
@@ -255,6 +259,7 @@ impl Task {
             ticket_id: None,
             usage_at_launch: ProcessorUsage::default(),
             is_repair: false,
+            is_setup: false,
             launching: None,
             emptying: None,
             unreported_exit: None,

@@ -308,7 +308,7 @@ impl NodeHomes {
     }
 
     /// Returns whether an operator is replacing the agent's HOME.
-    pub(super) fn is_replacing(&self, agent: &AgentId) -> bool {
+    pub(crate) fn is_replacing(&self, agent: &AgentId) -> bool {
         self.replacing.lock().expect("no holder panics").contains(agent)
     }
 

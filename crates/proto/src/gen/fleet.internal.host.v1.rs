@@ -1772,6 +1772,9 @@ pub struct FindAgentResponse {
     /// The cluster's setting of that name.
     #[prost(bool, tag = "93")]
     pub chats_run_once: bool,
+    /// Days for which the retention keeps a backup; 0 while backups are off.
+    #[prost(uint32, tag = "94")]
+    pub backup_days: u32,
 }
 impl ::prost::Name for FindAgentResponse {
     const NAME: &'static str = "FindAgentResponse";
@@ -2308,6 +2311,9 @@ pub struct Observation {
     /// Parts of the runtime's tuning that the agent needs and that its process has not applied.
     #[prost(message, repeated, tag = "340")]
     pub missing_tuning: ::prost::alloc::vec::Vec<super::super::super::v1::MissingTuning>,
+    /// Hosts that the agent has asked for, and that its list lacks.
+    #[prost(message, repeated, tag = "820")]
+    pub refused_hosts: ::prost::alloc::vec::Vec<super::super::super::v1::RefusedHost>,
     /// Properties that the runtime assumes for the agent's model.
     #[prost(message, optional, tag = "440")]
     pub model_properties: ::core::option::Option<
@@ -8863,6 +8869,807 @@ pub mod machine_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.internal.host.v1.MachineService";
     impl<T> tonic::server::NamedService for MachineServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request for SiteService.GetSite.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSiteRequest {}
+impl ::prost::Name for GetSiteRequest {
+    const NAME: &'static str = "GetSiteRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetSiteRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetSiteRequest".into()
+    }
+}
+/// Response of SiteService.GetSite.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSiteResponse {
+    /// Name and perhaps port; empty if the cluster has no domain.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// True if the node may serve the domain. Otherwise the further fields are empty.
+    #[prost(bool, tag = "2")]
+    pub may_serve: bool,
+    /// True if the leader orders the certificate.
+    #[prost(bool, tag = "3")]
+    pub uses_acme: bool,
+    /// The chain and its key; empty until the first order has succeeded.
+    #[prost(string, tag = "4")]
+    pub certificate_pem: ::prost::alloc::string::String,
+    /// True if people can log in at a provider.
+    #[prost(bool, tag = "5")]
+    pub has_login_provider: bool,
+}
+impl ::prost::Name for GetSiteResponse {
+    const NAME: &'static str = "GetSiteResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetSiteResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetSiteResponse".into()
+    }
+}
+/// Request for SiteService.GetChallenge.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetChallengeRequest {}
+impl ::prost::Name for GetChallengeRequest {
+    const NAME: &'static str = "GetChallengeRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetChallengeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetChallengeRequest".into()
+    }
+}
+/// Response of SiteService.GetChallenge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetChallengeResponse {
+    /// The certificate and its key; empty if no challenge is open.
+    #[prost(string, tag = "1")]
+    pub certificate_pem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetChallengeResponse {
+    const NAME: &'static str = "GetChallengeResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GetChallengeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GetChallengeResponse".into()
+    }
+}
+/// Request for SiteService.BeginLogin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginLoginRequest {
+    /// Random text that only the browser holds.
+    #[prost(string, tag = "1")]
+    pub secret: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BeginLoginRequest {
+    const NAME: &'static str = "BeginLoginRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BeginLoginRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BeginLoginRequest".into()
+    }
+}
+/// Response of SiteService.BeginLogin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginLoginResponse {
+    /// The address at the provider.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BeginLoginResponse {
+    const NAME: &'static str = "BeginLoginResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BeginLoginResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BeginLoginResponse".into()
+    }
+}
+/// Request for SiteService.FinishLogin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishLoginRequest {
+    /// Random text that only the browser holds.
+    #[prost(string, tag = "1")]
+    pub secret: ::prost::alloc::string::String,
+    /// The parameter of this name from the provider.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// The parameter of this name from the provider.
+    #[prost(string, tag = "3")]
+    pub code: ::prost::alloc::string::String,
+    /// Name of the wanted grant; empty for the first that fits.
+    #[prost(string, tag = "4")]
+    pub grant: ::prost::alloc::string::String,
+}
+impl ::prost::Name for FinishLoginRequest {
+    const NAME: &'static str = "FinishLoginRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FinishLoginRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FinishLoginRequest".into()
+    }
+}
+/// Response of SiteService.FinishLogin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinishLoginResponse {
+    /// The token of the session.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for FinishLoginResponse {
+    const NAME: &'static str = "FinishLoginResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.FinishLoginResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.FinishLoginResponse".into()
+    }
+}
+/// Request for SiteService.EndLogin.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndLoginRequest {
+    /// The token of the session.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EndLoginRequest {
+    const NAME: &'static str = "EndLoginRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.EndLoginRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.EndLoginRequest".into()
+    }
+}
+/// Response of SiteService.EndLogin.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndLoginResponse {}
+impl ::prost::Name for EndLoginResponse {
+    const NAME: &'static str = "EndLoginResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.EndLoginResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.EndLoginResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod site_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Runs on every voter, on the listener of the public API. Only the leader answers.
+    #[derive(Debug, Clone)]
+    pub struct SiteServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl SiteServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> SiteServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SiteServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SiteServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the domain, as far as the calling node may know it.
+        pub async fn get_site(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSiteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSiteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.SiteService/GetSite",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.SiteService", "GetSite"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the answer to the open challenge of the kind TLS-ALPN-01.
+        pub async fn get_challenge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetChallengeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetChallengeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.SiteService/GetChallenge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.SiteService", "GetChallenge"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the address to which a browser goes.
+        pub async fn begin_login(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BeginLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginLoginResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.SiteService/BeginLogin",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.SiteService", "BeginLogin"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Redeems the provider's code, and opens a session.
+        pub async fn finish_login(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinishLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishLoginResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.SiteService/FinishLogin",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.SiteService", "FinishLogin"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a session.
+        pub async fn end_login(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndLoginResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.SiteService/EndLogin",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.host.v1.SiteService", "EndLogin"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod site_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SiteServiceServer.
+    #[async_trait]
+    pub trait SiteService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the domain, as far as the calling node may know it.
+        async fn get_site(
+            &self,
+            request: tonic::Request<super::GetSiteRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetSiteResponse>, tonic::Status>;
+        /// Returns the answer to the open challenge of the kind TLS-ALPN-01.
+        async fn get_challenge(
+            &self,
+            request: tonic::Request<super::GetChallengeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetChallengeResponse>,
+            tonic::Status,
+        >;
+        /// Returns the address to which a browser goes.
+        async fn begin_login(
+            &self,
+            request: tonic::Request<super::BeginLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BeginLoginResponse>,
+            tonic::Status,
+        >;
+        /// Redeems the provider's code, and opens a session.
+        async fn finish_login(
+            &self,
+            request: tonic::Request<super::FinishLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishLoginResponse>,
+            tonic::Status,
+        >;
+        /// Ends a session.
+        async fn end_login(
+            &self,
+            request: tonic::Request<super::EndLoginRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndLoginResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Runs on every voter, on the listener of the public API. Only the leader answers.
+    #[derive(Debug)]
+    pub struct SiteServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SiteServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SiteServiceServer<T>
+    where
+        T: SiteService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.internal.host.v1.SiteService/GetSite" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSiteSvc<T: SiteService>(pub Arc<T>);
+                    impl<
+                        T: SiteService,
+                    > tonic::server::UnaryService<super::GetSiteRequest>
+                    for GetSiteSvc<T> {
+                        type Response = super::GetSiteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSiteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteService>::get_site(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSiteSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.SiteService/GetChallenge" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetChallengeSvc<T: SiteService>(pub Arc<T>);
+                    impl<
+                        T: SiteService,
+                    > tonic::server::UnaryService<super::GetChallengeRequest>
+                    for GetChallengeSvc<T> {
+                        type Response = super::GetChallengeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetChallengeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteService>::get_challenge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetChallengeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.SiteService/BeginLogin" => {
+                    #[allow(non_camel_case_types)]
+                    struct BeginLoginSvc<T: SiteService>(pub Arc<T>);
+                    impl<
+                        T: SiteService,
+                    > tonic::server::UnaryService<super::BeginLoginRequest>
+                    for BeginLoginSvc<T> {
+                        type Response = super::BeginLoginResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BeginLoginRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteService>::begin_login(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BeginLoginSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.SiteService/FinishLogin" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishLoginSvc<T: SiteService>(pub Arc<T>);
+                    impl<
+                        T: SiteService,
+                    > tonic::server::UnaryService<super::FinishLoginRequest>
+                    for FinishLoginSvc<T> {
+                        type Response = super::FinishLoginResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinishLoginRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteService>::finish_login(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishLoginSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.SiteService/EndLogin" => {
+                    #[allow(non_camel_case_types)]
+                    struct EndLoginSvc<T: SiteService>(pub Arc<T>);
+                    impl<
+                        T: SiteService,
+                    > tonic::server::UnaryService<super::EndLoginRequest>
+                    for EndLoginSvc<T> {
+                        type Response = super::EndLoginResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EndLoginRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SiteService>::end_login(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EndLoginSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SiteServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.internal.host.v1.SiteService";
+    impl<T> tonic::server::NamedService for SiteServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -1103,13 +1103,216 @@ impl ::prost::Name for SnapshotMeta {
         "/fleet.internal.storage.v1.SnapshotMeta".into()
     }
 }
+/// One encrypted part of the settings.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteRecord {
+    /// "domain", "certificate" or "provider".
+    #[prost(string, tag = "1")]
+    pub part: ::prost::alloc::string::String,
+    /// A salt, and the encrypted SiteDomain, SiteCertificate or SiteProvider. Empty to remove it.
+    #[prost(bytes = "vec", tag = "2")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+    /// Revision of the last change; 0 in a command.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+impl ::prost::Name for SiteRecord {
+    const NAME: &'static str = "SiteRecord";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SiteRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SiteRecord".into()
+    }
+}
+/// The domain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteDomain {
+    /// See fleet.v1.Domain.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// See fleet.v1.Domain.
+    #[prost(string, tag = "2")]
+    pub acme_directory: ::prost::alloc::string::String,
+    /// See fleet.v1.Domain.
+    #[prost(string, tag = "3")]
+    pub acme_ca: ::prost::alloc::string::String,
+    /// Numbers of the workers that serve the domain.
+    #[prost(uint64, repeated, tag = "4")]
+    pub workers: ::prost::alloc::vec::Vec<u64>,
+    /// True if these settings ask for a new certificate.
+    #[prost(bool, tag = "5")]
+    pub renew: bool,
+}
+impl ::prost::Name for SiteDomain {
+    const NAME: &'static str = "SiteDomain";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SiteDomain".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SiteDomain".into()
+    }
+}
+/// The certificate, and the result of the latest order.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteCertificate {
+    /// Key of the ACME account in PKCS #8.
+    #[prost(bytes = "vec", tag = "1")]
+    pub account_key: ::prost::alloc::vec::Vec<u8>,
+    /// The chain and its key.
+    #[prost(string, tag = "2")]
+    pub pem: ::prost::alloc::string::String,
+    /// The DNS name in the certificate.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// The directory that has issued the certificate.
+    #[prost(string, tag = "4")]
+    pub acme_directory: ::prost::alloc::string::String,
+    /// Start of its validity, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub begins_ms: u64,
+    /// End of its validity.
+    #[prost(uint64, tag = "6")]
+    pub ends_ms: u64,
+    /// End of the latest order.
+    #[prost(uint64, tag = "7")]
+    pub ordered_ms: u64,
+    /// Revision of the domain for which that order was made.
+    #[prost(uint64, tag = "8")]
+    pub ordered_for: u64,
+    /// Number of failed orders in a row for that revision.
+    #[prost(uint32, tag = "9")]
+    pub failures: u32,
+    /// The latest error.
+    #[prost(string, tag = "10")]
+    pub failure: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SiteCertificate {
+    const NAME: &'static str = "SiteCertificate";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SiteCertificate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SiteCertificate".into()
+    }
+}
+/// The provider of OpenID Connect.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SiteProvider {
+    /// See fleet.v1.LoginProvider.
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    /// See fleet.v1.LoginProvider.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// See fleet.v1.LoginProvider.
+    #[prost(string, repeated, tag = "3")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// See fleet.v1.LoginProvider.
+    #[prost(string, tag = "4")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// See fleet.v1.LoginProvider.
+    #[prost(string, tag = "5")]
+    pub ca: ::prost::alloc::string::String,
+    /// Lifetime of a session, in milliseconds.
+    #[prost(uint64, tag = "6")]
+    pub session_ms: u64,
+    /// Secret of the client.
+    #[prost(string, tag = "7")]
+    pub client_secret: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SiteProvider {
+    const NAME: &'static str = "SiteProvider";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SiteProvider".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SiteProvider".into()
+    }
+}
+/// The people who can log in to a grant.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GrantLogin {
+    /// A verified address; empty if `group` is set.
+    #[prost(string, tag = "1")]
+    pub email: ::prost::alloc::string::String,
+    /// A group at the provider.
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// The open sessions, the oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub sessions: ::prost::alloc::vec::Vec<LoginSession>,
+}
+impl ::prost::Name for GrantLogin {
+    const NAME: &'static str = "GrantLogin";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.GrantLogin".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.GrantLogin".into()
+    }
+}
+/// The session of one browser.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoginSession {
+    /// SHA-256 of its token's secret.
+    #[prost(bytes = "vec", tag = "1")]
+    pub secret_sha256: ::prost::alloc::vec::Vec<u8>,
+    /// The person, as the audit names them.
+    #[prost(string, tag = "2")]
+    pub person: ::prost::alloc::string::String,
+    /// Its end, in milliseconds since 1970.
+    #[prost(uint64, tag = "3")]
+    pub expires_ms: u64,
+    /// Revision of the provider that has confirmed the person.
+    #[prost(uint64, tag = "4")]
+    pub provider_revision: u64,
+}
+impl ::prost::Name for LoginSession {
+    const NAME: &'static str = "LoginSession";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.LoginSession".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.LoginSession".into()
+    }
+}
+/// Opens or ends a session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLoginSession {
+    /// Name of the grant.
+    #[prost(string, tag = "1")]
+    pub grant: ::prost::alloc::string::String,
+    /// Random id of the grant.
+    #[prost(string, tag = "2")]
+    pub grant_id: ::prost::alloc::string::String,
+    /// The session. One that has expired is removed.
+    #[prost(message, optional, tag = "3")]
+    pub session: ::core::option::Option<LoginSession>,
+}
+impl ::prost::Name for SetLoginSession {
+    const NAME: &'static str = "SetLoginSession";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetLoginSession".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetLoginSession".into()
+    }
+}
 /// A record of any kind.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Record {
     /// The kind of record, with its content.
     #[prost(
         oneof = "record::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 320, 210, 230, 231, 232, 270, 271, 450"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 80, 60, 200, 201, 202, 320, 210, 440, 230, 231, 232, 270, 271, 450"
     )]
     pub kind: ::core::option::Option<record::Kind>,
 }
@@ -1172,6 +1375,9 @@ pub mod record {
         /// A target of notifications.
         #[prost(message, tag = "210")]
         Notifier(super::NotifierRecord),
+        /// A part of the settings of the cluster's domain.
+        #[prost(message, tag = "440")]
+        Site(super::SiteRecord),
         /// A task.
         #[prost(message, tag = "230")]
         Task(super::TaskRecord),
@@ -1963,6 +2169,9 @@ pub struct AgentSpec {
     /// Reachable addresses: 0 all, 1 the internet, 2 only local ones.
     #[prost(uint32, tag = "202")]
     pub network: u32,
+    /// Hosts that the proxy may reach; absent for no list.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// Treatment while idle: 0 for the runtime's default, 1 stay, 2 doze, 3 sleep.
     #[prost(uint32, tag = "220")]
     pub idle: u32,
@@ -1972,6 +2181,9 @@ pub struct AgentSpec {
     /// Settings of an agent that chats with people.
     #[prost(message, optional, tag = "800")]
     pub bot: ::core::option::Option<Bot>,
+    /// Command that prepares the agent.
+    #[prost(message, optional, tag = "840")]
+    pub setup: ::core::option::Option<Setup>,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -2010,6 +2222,9 @@ pub struct Bot {
         ::prost::alloc::string::String,
         BotChannel,
     >,
+    /// Seconds after its last message at which a conversation is erased; 0 for never.
+    #[prost(uint64, tag = "8")]
+    pub forget_after_s: u64,
 }
 impl ::prost::Name for Bot {
     const NAME: &'static str = "Bot";
@@ -3241,6 +3456,9 @@ pub struct Rollout {
     /// Number of agents that the edit concerned.
     #[prost(uint32, tag = "14")]
     pub agent_count: u32,
+    /// Agent whose owner has made the change, or the change that it undoes; empty for none.
+    #[prost(string, tag = "830")]
+    pub form_of: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Rollout {
     const NAME: &'static str = "Rollout";
@@ -3270,6 +3488,9 @@ pub struct Edits {
     /// Revision at which the present trial began.
     #[prost(uint64, tag = "4")]
     pub tried: u64,
+    /// Digests of the settings that the bot's owner has written.
+    #[prost(string, repeated, tag = "830")]
+    pub owner_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Edits {
     const NAME: &'static str = "Edits";
@@ -3282,7 +3503,7 @@ impl ::prost::Name for Edits {
     }
 }
 /// The rights of a person or a program.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GrantRecord {
     /// Name of the holder.
     #[prost(string, tag = "1")]
@@ -3305,6 +3526,15 @@ pub struct GrantRecord {
     /// Time of creation, in milliseconds since 1970.
     #[prost(uint64, tag = "7")]
     pub created_ms: u64,
+    /// Rights beyond the role: 1 conversations, 2 edit.
+    #[prost(uint32, repeated, tag = "830")]
+    pub may: ::prost::alloc::vec::Vec<u32>,
+    /// SHA-256 of the invitation's secret; empty for a grant without an invitation.
+    #[prost(bytes = "vec", tag = "831")]
+    pub invitation_sha256: ::prost::alloc::vec::Vec<u8>,
+    /// The people who log in; absent for a grant with a token.
+    #[prost(message, optional, tag = "440")]
+    pub login: ::core::option::Option<GrantLogin>,
 }
 impl ::prost::Name for GrantRecord {
     const NAME: &'static str = "GrantRecord";
@@ -3404,6 +3634,12 @@ pub struct Models {
     /// Says whether chats are repeated after a lost reply; absent if the fleet does not choose.
     #[prost(bool, optional, tag = "700")]
     pub repeats_chats: ::core::option::Option<bool>,
+    /// Code of the currency of prices and budgets, or empty.
+    #[prost(string, tag = "830")]
+    pub currency: ::prost::alloc::string::String,
+    /// The way in which the owner reaches the operator, or empty.
+    #[prost(string, tag = "831")]
+    pub contact: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Models {
     const NAME: &'static str = "Models";
@@ -3418,7 +3654,7 @@ impl ::prost::Name for Models {
 /// The way to a provider of models.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModelRoute {
-    /// Format: 1 OpenAI, 2 Anthropic, 3 Gemini.
+    /// Format: 1 OpenAI, 2 Anthropic, 3 Gemini, 4 any HTTP API.
     #[prost(uint32, tag = "1")]
     pub api: u32,
     /// Base address of the provider; empty if an agent answers.
@@ -3488,6 +3724,12 @@ pub struct RouteOptions {
     /// Name of the fleet's secret with "{user}:{password}" for the proxy. Empty for no login.
     #[prost(string, tag = "10")]
     pub proxy_secret: ::prost::alloc::string::String,
+    /// The requests that pass a plain route.
+    #[prost(string, repeated, tag = "11")]
+    pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// User of a Basic login; empty for none.
+    #[prost(string, tag = "12")]
+    pub user: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RouteOptions {
     const NAME: &'static str = "RouteOptions";
@@ -3593,6 +3835,9 @@ pub struct NotifierRecord {
     /// The open problems that the target has heard of.
     #[prost(message, repeated, tag = "5")]
     pub told: ::prost::alloc::vec::Vec<ToldProblem>,
+    /// The only fleet whose problems the target hears; empty for the whole cluster.
+    #[prost(string, tag = "830")]
+    pub fleet: ::prost::alloc::string::String,
 }
 impl ::prost::Name for NotifierRecord {
     const NAME: &'static str = "NotifierRecord";
@@ -3732,7 +3977,7 @@ impl ::prost::Name for Price {
     }
 }
 /// The most that a fleet may use. An amount of 0 stands for no bound.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Bounds {
     /// Number of agents, including stopped agents.
     #[prost(uint32, tag = "1")]
@@ -3752,6 +3997,9 @@ pub struct Bounds {
     /// Widest network of an agent, as in AgentSpec.network.
     #[prost(uint32, tag = "6")]
     pub network: u32,
+    /// Hosts that the proxy may reach; absent for no list.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// Number of waiting tasks from which on the fleet accepts no task.
     #[prost(uint32, tag = "7")]
     pub waiting_tasks: u32,
@@ -3767,11 +4015,14 @@ impl ::prost::Name for Bounds {
     }
 }
 /// Settings for the agents of a fleet that do not state their own.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AgentDefaults {
     /// The network, as in AgentSpec.network.
     #[prost(uint32, tag = "1")]
     pub network: u32,
+    /// Hosts that the proxy may reach; absent for no list.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// The limits.
     #[prost(message, optional, tag = "2")]
     pub limits: ::core::option::Option<ResourceLimits>,
@@ -3813,6 +4064,9 @@ pub struct TenancyRecord {
     /// Name that has the usage of the purged fleet; empty for none.
     #[prost(string, tag = "8")]
     pub billed_as: ::prost::alloc::string::String,
+    /// Absent unless the fleet is suspended.
+    #[prost(message, optional, tag = "830")]
+    pub suspension: ::core::option::Option<Suspension>,
 }
 impl ::prost::Name for TenancyRecord {
     const NAME: &'static str = "TenancyRecord";
@@ -3934,6 +4188,66 @@ impl ::prost::Name for ReplacementProgress {
         "/fleet.internal.storage.v1.ReplacementProgress".into()
     }
 }
+/// The entries of `allowed_hosts`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostList {
+    /// The entries as people write them.
+    #[prost(string, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for HostList {
+    const NAME: &'static str = "HostList";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.HostList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.HostList".into()
+    }
+}
+/// Command that prepares an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setup {
+    /// Lines for the shell.
+    #[prost(string, tag = "1")]
+    pub command: ::prost::alloc::string::String,
+    /// Longest run time, in seconds; 0 for the default.
+    #[prost(uint32, tag = "2")]
+    pub timeout_seconds: u32,
+}
+impl ::prost::Name for Setup {
+    const NAME: &'static str = "Setup";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Setup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Setup".into()
+    }
+}
+/// An admin's order that no agent of a fleet runs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Suspension {
+    /// Time of the order, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    /// Text for the owner.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// User ids of the agents that start when the suspension ends.
+    #[prost(uint32, repeated, tag = "3")]
+    pub stopped: ::prost::alloc::vec::Vec<u32>,
+}
+impl ::prost::Name for Suspension {
+    const NAME: &'static str = "Suspension";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Suspension".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Suspension".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -3977,7 +4291,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 213, 214, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4151,6 +4465,12 @@ pub mod command {
         /// Replaces the problems that a notifier has told. Only `name`, `salt` and `told` are set.
         #[prost(message, tag = "212")]
         RecordTold(super::NotifierRecord),
+        /// Sets or removes a part of the settings of the cluster's domain.
+        #[prost(message, tag = "440")]
+        SetSite(super::SiteRecord),
+        /// Opens or ends the session of a person.
+        #[prost(message, tag = "441")]
+        SetLoginSession(super::SetLoginSession),
         /// Records a time without a majority.
         #[prost(message, tag = "213")]
         RecordOutage(super::RecordOutage),
@@ -4214,6 +4534,15 @@ pub mod command {
         /// Records that a node has erased a fleet.
         #[prost(message, tag = "452")]
         ConfirmFleetPurged(super::ConfirmFleetPurged),
+        /// Exchanges an invitation for a token.
+        #[prost(message, tag = "830")]
+        AcceptInvitation(super::AcceptInvitation),
+        /// Carries out an owner's edit of a bot.
+        #[prost(message, tag = "831")]
+        EditBot(super::EditBot),
+        /// Suspends a fleet, or ends its suspension.
+        #[prost(message, tag = "832")]
+        SetSuspension(super::SetSuspension),
     }
 }
 impl ::prost::Name for Command {
@@ -5430,7 +5759,7 @@ impl ::prost::Name for RequestBackup {
     }
 }
 /// Creates a grant.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateGrant {
     /// The grant, without its times.
     #[prost(message, optional, tag = "1")]
@@ -5589,6 +5918,8 @@ pub mod resealed {
         Result = 6,
         /// A stored webhook.
         Webhook = 7,
+        /// A part of the settings of the cluster's domain.
+        Site = 8,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -5605,6 +5936,7 @@ pub mod resealed {
                 Self::Prompt => "KIND_PROMPT",
                 Self::Result => "KIND_RESULT",
                 Self::Webhook => "KIND_WEBHOOK",
+                Self::Site => "KIND_SITE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -5618,6 +5950,7 @@ pub mod resealed {
                 "KIND_PROMPT" => Some(Self::Prompt),
                 "KIND_RESULT" => Some(Self::Result),
                 "KIND_WEBHOOK" => Some(Self::Webhook),
+                "KIND_SITE" => Some(Self::Site),
                 _ => None,
             }
         }
@@ -5746,5 +6079,77 @@ impl ::prost::Name for AdvanceReplacement {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.AdvanceReplacement".into()
+    }
+}
+/// Exchanges an invitation for a token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptInvitation {
+    /// Name of the grant.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Id of the grant.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// SHA-256 of the new token's secret.
+    #[prost(bytes = "vec", tag = "3")]
+    pub secret_sha256: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for AcceptInvitation {
+    const NAME: &'static str = "AcceptInvitation";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AcceptInvitation".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AcceptInvitation".into()
+    }
+}
+/// Carries out an owner's edit of a bot.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EditBot {
+    /// The agent, as "{fleet}/{agent}".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Revision of the definition that the edit is based on.
+    #[prost(uint64, tag = "2")]
+    pub stated: u64,
+    /// The new settings.
+    #[prost(message, optional, tag = "3")]
+    pub bot: ::core::option::Option<Bot>,
+    /// New values for the secrets of channels.
+    #[prost(message, repeated, tag = "4")]
+    pub secrets: ::prost::alloc::vec::Vec<SetSecret>,
+    /// Digests of the settings that the owner has written.
+    #[prost(string, repeated, tag = "5")]
+    pub owner_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for EditBot {
+    const NAME: &'static str = "EditBot";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.EditBot".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.EditBot".into()
+    }
+}
+/// Suspends a fleet, or ends its suspension.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSuspension {
+    /// The fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Text for the owner; absent to end the suspension.
+    #[prost(string, optional, tag = "2")]
+    pub message: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SetSuspension {
+    const NAME: &'static str = "SetSuspension";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetSuspension".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetSuspension".into()
     }
 }

@@ -62,6 +62,14 @@ pub struct ModelRoute {
     /// Name of the fleet's secret with "{user}:{password}" for the proxy. Empty for no login.
     #[prost(string, tag = "19")]
     pub proxy_secret: ::prost::alloc::string::String,
+    /// For API_HTTP: the requests that pass, such as "GET POST /repos/\*/issues". 1 to 64 rules.
+    ///
+    /// A path is relative to `url`. "\*" matches one segment, and at the end all that follow.
+    #[prost(string, repeated, tag = "20")]
+    pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For API_HTTP: a user name, with which the node sends the key as the password of a Basic login.
+    #[prost(string, tag = "21")]
+    pub user: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ModelRoute`.
 pub mod model_route {
@@ -87,6 +95,8 @@ pub mod model_route {
         Anthropic = 2,
         /// Content and embeddings of Gemini.
         Gemini = 3,
+        /// Any HTTP API, at "$FLEET_URL/routes/{route}". Only an admin adds or changes such a route.
+        Http = 4,
     }
     impl Api {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -99,6 +109,7 @@ pub mod model_route {
                 Self::Openai => "API_OPENAI",
                 Self::Anthropic => "API_ANTHROPIC",
                 Self::Gemini => "API_GEMINI",
+                Self::Http => "API_HTTP",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -108,6 +119,7 @@ pub mod model_route {
                 "API_OPENAI" => Some(Self::Openai),
                 "API_ANTHROPIC" => Some(Self::Anthropic),
                 "API_GEMINI" => Some(Self::Gemini),
+                "API_HTTP" => Some(Self::Http),
                 _ => None,
             }
         }
@@ -375,6 +387,9 @@ pub struct BudgetUsage {
     /// Calls that a budget in money does not count, because they had no price.
     #[prost(uint64, tag = "4")]
     pub unpriced_calls: u64,
+    /// End of the present day or month in UTC, when `used` returns to 0.
+    #[prost(message, optional, tag = "5")]
+    pub reset_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 impl ::prost::Name for BudgetUsage {
     const NAME: &'static str = "BudgetUsage";
@@ -1099,9 +1114,21 @@ pub struct Fleet {
     /// Network of an agent without own `network`. Default: the widest that `bounds` allows.
     #[prost(enumeration = "Network", tag = "451")]
     pub network: i32,
+    /// Hosts of an agent that states neither `network` nor `allowed_hosts`. With a list, `network`
+    /// must be unspecified or local. Default without `network`: the list of `bounds`.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// Limits for an agent that does not state them.
     #[prost(message, optional, tag = "452")]
     pub limits: ::core::option::Option<DefaultLimits>,
+    /// Currency of `prices` and of the budgets, as a code of ISO 4217 such as "EUR". May be empty.
+    /// The server converts no amounts.
+    #[prost(string, tag = "830")]
+    pub currency: ::prost::alloc::string::String,
+    /// The way in which the owner reaches the operator, such as a mail address: one line of at most
+    /// 500 bytes, which the page shows. May be empty.
+    #[prost(string, tag = "831")]
+    pub contact: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -1466,7 +1493,7 @@ impl ::prost::Name for GetFilesResponse {
     }
 }
 /// The most that a fleet may use. An amount of 0 stands for no bound.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct FleetBounds {
     /// Number of agents, including stopped agents.
@@ -1487,6 +1514,10 @@ pub struct FleetBounds {
     /// Widest network of an agent. Default: NETWORK_ALL.
     #[prost(enumeration = "Network", tag = "6")]
     pub network: i32,
+    /// Hosts that agents may allow, or name as servers of their channels. With a list, `network` must
+    /// be unspecified or local, and is local.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// Number of waiting tasks from which on the fleet accepts no task.
     #[prost(uint32, tag = "7")]
     pub waiting_tasks: u32,
@@ -1595,6 +1626,26 @@ impl ::prost::Name for PurgeFleetResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.PurgeFleetResponse".into()
+    }
+}
+/// Hosts that an agent may reach through the proxy of its node. An empty list is a limit, too.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HostList {
+    /// At most 128 entries like "pypi.org", "*.example.com" or "10.0.0.5:8443". The default port is 443.
+    /// The entry "*" only records: every public host passes, and Agent.refused_hosts names the
+    /// hosts that no other entry allows.
+    #[prost(string, repeated, tag = "1")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for HostList {
+    const NAME: &'static str = "HostList";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HostList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HostList".into()
     }
 }
 /// Addresses that the agents of a fleet may connect to. The numbers are those of AgentSpec.Network.
@@ -2369,6 +2420,9 @@ pub struct Bot {
         ::prost::alloc::string::String,
         BotChannel,
     >,
+    /// Seconds after its last message at which the bot erases a conversation: at least 3,600. 0 for never.
+    #[prost(uint64, tag = "8")]
+    pub forget_after_s: u64,
 }
 /// Nested message and enum types in `Bot`.
 pub mod bot {
@@ -4365,6 +4419,10 @@ pub struct Agent {
     /// until the process has been ready. Output only.
     #[prost(message, repeated, tag = "340")]
     pub missing_tuning: ::prost::alloc::vec::Vec<MissingTuning>,
+    /// Up to 64 hosts that the agent has asked for and `spec.allowed_hosts` lacks, oldest first. A move
+    /// and a restart of the node's daemon empty the list. Output only.
+    #[prost(message, repeated, tag = "820")]
+    pub refused_hosts: ::prost::alloc::vec::Vec<RefusedHost>,
     /// Properties that the runtime assumes for `spec.model`. Unset while the agent does not run, and
     /// if the agent or its runtime has no setting for a model. Set by the server.
     #[prost(message, optional, tag = "440")]
@@ -4383,6 +4441,10 @@ pub struct Agent {
     /// only.
     #[prost(bool, tag = "150")]
     pub has_no_probe: bool,
+    /// Sum of the timeout of the agent's setup and of the start timeout that its probe states, in
+    /// seconds. Changes and waits go on for so much longer without progress. Output only.
+    #[prost(uint64, tag = "840")]
+    pub extra_start_seconds: u64,
     /// The variables, secrets and files that the agent has from its fleet now. Absent in lists and
     /// in the responses of calls that create agents. Output only.
     #[prost(message, optional, tag = "151")]
@@ -4410,6 +4472,14 @@ pub struct Agent {
     /// The latest replacement by HomeService.ReplaceHome or UploadHome. Output only.
     #[prost(message, optional, tag = "782")]
     pub home_replacement: ::core::option::Option<HomeReplacement>,
+    /// Calls that the agent supports: "chat" (SendMessage), "link" (LinkChannel),
+    /// "admit" (AdmitPerson), "conversations" (ConversationService) and "edit" (EditBot). Output only.
+    #[prost(string, repeated, tag = "830")]
+    pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Keys of `spec.bot` whose values come from HostingService.EditBot: "persona", "apology" or
+    /// "audience". Output only.
+    #[prost(string, repeated, tag = "831")]
+    pub owner_edited_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Agent`.
 pub mod agent {
@@ -5252,6 +5322,11 @@ pub struct AgentSpec {
     /// Addresses that the agent may connect to. A change restarts the agent.
     #[prost(enumeration = "agent_spec::Network", tag = "202")]
     pub network: i32,
+    /// Hosts that the agent may reach beside its routes and channels. With a list, `network` must be
+    /// unspecified or local, and is local. Without both fields, the agent gets those of its fleet.
+    /// Adding or removing the list restarts the agent, and other changes apply at once.
+    #[prost(message, optional, tag = "820")]
+    pub allowed_hosts: ::core::option::Option<HostList>,
     /// Treatment of the agent while it has nothing to do. A change restarts the agent.
     #[prost(enumeration = "agent_spec::Idle", tag = "220")]
     pub idle: i32,
@@ -5261,6 +5336,9 @@ pub struct AgentSpec {
     /// Persona, audience and channels of an agent that chats with people. A change restarts the agent.
     #[prost(message, optional, tag = "800")]
     pub bot: ::core::option::Option<Bot>,
+    /// Command that prepares the agent before it starts. A change restarts the agent.
+    #[prost(message, optional, tag = "840")]
+    pub setup: ::core::option::Option<Setup>,
 }
 /// Nested message and enum types in `AgentSpec`.
 pub mod agent_spec {
@@ -6463,6 +6541,109 @@ impl ::prost::Name for AgentLoad {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.AgentLoad".into()
+    }
+}
+/// A host that an agent has asked for, and that its `allowed_hosts` lacks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct RefusedHost {
+    /// Name or address, with the port unless that is 443.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// The proxy's decision.
+    #[prost(enumeration = "refused_host::Reason", tag = "2")]
+    pub reason: i32,
+    /// Entry that the list needs for this host; empty if no entry can allow the host.
+    #[prost(string, tag = "3")]
+    pub missing_entry: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `RefusedHost`.
+pub mod refused_host {
+    /// Decisions of the proxy.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Reason {
+        /// Not set.
+        Unspecified = 0,
+        /// No entry allows the host.
+        NotListed = 1,
+        /// The host has a private address, which needs an entry of its own.
+        PrivateAddress = 2,
+        /// The host has an address that is closed to all agents.
+        BlockedAddress = 3,
+        /// The connection has passed only because of the entry "\*".
+        Recorded = 4,
+    }
+    impl Reason {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "REASON_UNSPECIFIED",
+                Self::NotListed => "REASON_NOT_LISTED",
+                Self::PrivateAddress => "REASON_PRIVATE_ADDRESS",
+                Self::BlockedAddress => "REASON_BLOCKED_ADDRESS",
+                Self::Recorded => "REASON_RECORDED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+                "REASON_NOT_LISTED" => Some(Self::NotListed),
+                "REASON_PRIVATE_ADDRESS" => Some(Self::PrivateAddress),
+                "REASON_BLOCKED_ADDRESS" => Some(Self::BlockedAddress),
+                "REASON_RECORDED" => Some(Self::Recorded),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for RefusedHost {
+    const NAME: &'static str = "RefusedHost";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.RefusedHost".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.RefusedHost".into()
+    }
+}
+/// Command that prepares an agent, for example by installing its dependencies.
+///
+/// The command runs with the agent's user, limits, network and variables: on each new node, and
+/// after a change of the command or of the agent's files, variables or version. Its failure stops a
+/// change. The folders in FLEET_SETUP_DIR and FLEET_CACHE_DIR are neither copied nor backed up.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Setup {
+    /// Lines for `/bin/sh -e`, at most 4096 bytes. Required.
+    #[prost(string, tag = "1")]
+    pub command: ::prost::alloc::string::String,
+    /// Longest run time, in seconds: at most 21600, or 0 for 1800.
+    #[prost(uint32, tag = "2")]
+    pub timeout_seconds: u32,
+}
+impl ::prost::Name for Setup {
+    const NAME: &'static str = "Setup";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Setup".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Setup".into()
     }
 }
 /// Generated client implementations.
@@ -14796,6 +14977,10 @@ pub struct ConnectionStart {
     /// the outside, and refuses other paths with PATH_NOT_PUBLIC. `port_offset` must be 0.
     #[prost(string, tag = "3")]
     pub public_path: ::prost::alloc::string::String,
+    /// If true, an agent that has not passed its probe since its start is refused with AGENT_AWAY,
+    /// even if it listens already. Nodes of release 0.4.0 ignore the field.
+    #[prost(bool, tag = "840")]
+    pub refuse_starting: bool,
 }
 impl ::prost::Name for ConnectionStart {
     const NAME: &'static str = "ConnectionStart";
@@ -15467,6 +15652,84 @@ impl ::prost::Name for AdmitPersonResponse {
         "/fleet.v1.AdmitPersonResponse".into()
     }
 }
+/// Request for AccessService.GetActivity.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetActivityRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetActivityRequest {
+    const NAME: &'static str = "GetActivityRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetActivityRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetActivityRequest".into()
+    }
+}
+/// Response of AccessService.GetActivity. Days and months are those of UTC, as for usage.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetActivityResponse {
+    /// The present day.
+    #[prost(message, optional, tag = "1")]
+    pub today: ::core::option::Option<Activity>,
+    /// The present month.
+    #[prost(message, optional, tag = "2")]
+    pub this_month: ::core::option::Option<Activity>,
+    /// The previous month.
+    #[prost(message, optional, tag = "3")]
+    pub last_month: ::core::option::Option<Activity>,
+    /// The bot's public names by channel, such as "@cedar_bot" for "telegram", if the runtime knows them.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub accounts: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for GetActivityResponse {
+    const NAME: &'static str = "GetActivityResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetActivityResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetActivityResponse".into()
+    }
+}
+/// The use of a bot's channels in a period. Erased and forgotten conversations do not count.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Activity {
+    /// Beginning of the period.
+    #[prost(message, optional, tag = "1")]
+    pub start_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of the guests who wrote.
+    #[prost(uint32, tag = "2")]
+    pub guest_count: u32,
+    /// Number of their messages.
+    #[prost(uint32, tag = "3")]
+    pub message_count: u32,
+    /// Number of answers. One answer can cover several messages.
+    #[prost(uint32, tag = "4")]
+    pub answer_count: u32,
+    /// Median of the times from a message to its answer; absent without answers.
+    #[prost(message, optional, tag = "5")]
+    pub median_answer_time: ::core::option::Option<::prost_types::Duration>,
+}
+impl ::prost::Name for Activity {
+    const NAME: &'static str = "Activity";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Activity".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Activity".into()
+    }
+}
 /// Generated client implementations.
 pub mod access_service_client {
     #![allow(
@@ -15807,6 +16070,31 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "AdmitPerson"));
             self.inner.unary(req, path, codec).await
         }
+        /// Counts the guests and messages in a bot's stored conversations. Wakes no agent.
+        pub async fn get_activity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetActivityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AccessService/GetActivity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AccessService", "GetActivity"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -15929,6 +16217,14 @@ pub mod access_service_server {
             request: tonic::Request<super::AdmitPersonRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AdmitPersonResponse>,
+            tonic::Status,
+        >;
+        /// Counts the guests and messages in a bot's stored conversations. Wakes no agent.
+        async fn get_activity(
+            &self,
+            request: tonic::Request<super::GetActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetActivityResponse>,
             tonic::Status,
         >;
     }
@@ -16411,6 +16707,51 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AdmitPersonSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AccessService/GetActivity" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetActivitySvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::GetActivityRequest>
+                    for GetActivitySvc<T> {
+                        type Response = super::GetActivityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetActivityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::get_activity(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetActivitySvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -19419,7 +19760,12 @@ pub mod schedule_service_server {
 /// Request for ClusterService.GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
-pub struct GetClusterStatusRequest {}
+pub struct GetClusterStatusRequest {
+    /// True to get the hints that came after release 0.4.0, too. Clients up to that release would take
+    /// them for faults.
+    #[prost(bool, tag = "1")]
+    pub all_hints: bool,
+}
 impl ::prost::Name for GetClusterStatusRequest {
     const NAME: &'static str = "GetClusterStatusRequest";
     const PACKAGE: &'static str = "fleet.v1";
@@ -21191,6 +21537,2190 @@ pub mod cluster_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The chat of one guest with a bot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Conversation {
+    /// Identifies the conversation within its agent. The runtime chooses the form.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The channel and the guest's id there, such as "telegram:4711".
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+    /// Name that the guest has chosen; empty if it is unknown.
+    #[prost(string, tag = "3")]
+    pub guest_name: ::prost::alloc::string::String,
+    /// The chat service, or "api" for messages that came through the cluster.
+    #[prost(string, tag = "4")]
+    pub channel: ::prost::alloc::string::String,
+    /// Time of the last message.
+    #[prost(message, optional, tag = "5")]
+    pub update_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Number of messages.
+    #[prost(uint32, tag = "6")]
+    pub message_count: u32,
+    /// Beginning of the last text.
+    #[prost(string, tag = "7")]
+    pub preview: ::prost::alloc::string::String,
+    /// True while a person answers in place of the bot.
+    #[prost(bool, tag = "8")]
+    pub taken_over: bool,
+    /// True if the guest is blocked.
+    #[prost(bool, tag = "9")]
+    pub blocked: bool,
+}
+impl ::prost::Name for Conversation {
+    const NAME: &'static str = "Conversation";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Conversation".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Conversation".into()
+    }
+}
+/// One message of a conversation.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ConversationMessage {
+    /// The writer.
+    #[prost(enumeration = "conversation_message::Author", tag = "1")]
+    pub author: i32,
+    /// Time at which the runtime stored the message.
+    #[prost(message, optional, tag = "2")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The first 64,000 characters of the text. Empty if the bot only called tools.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// Tools that the bot called with this message.
+    #[prost(message, repeated, tag = "4")]
+    pub tool_calls: ::prost::alloc::vec::Vec<ConversationToolCall>,
+}
+/// Nested message and enum types in `ConversationMessage`.
+pub mod conversation_message {
+    /// The writer of a message.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Author {
+        /// Not known.
+        Unspecified = 0,
+        /// The guest.
+        Guest = 1,
+        /// The bot.
+        Bot = 2,
+        /// A person who had taken the conversation over.
+        Owner = 3,
+    }
+    impl Author {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "AUTHOR_UNSPECIFIED",
+                Self::Guest => "AUTHOR_GUEST",
+                Self::Bot => "AUTHOR_BOT",
+                Self::Owner => "AUTHOR_OWNER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "AUTHOR_UNSPECIFIED" => Some(Self::Unspecified),
+                "AUTHOR_GUEST" => Some(Self::Guest),
+                "AUTHOR_BOT" => Some(Self::Bot),
+                "AUTHOR_OWNER" => Some(Self::Owner),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for ConversationMessage {
+    const NAME: &'static str = "ConversationMessage";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConversationMessage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConversationMessage".into()
+    }
+}
+/// A bot's call of a tool.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ConversationToolCall {
+    /// Name of the tool.
+    #[prost(string, tag = "1")]
+    pub tool: ::prost::alloc::string::String,
+    /// The first 4,000 characters of the arguments.
+    #[prost(string, tag = "2")]
+    pub arguments: ::prost::alloc::string::String,
+    /// The first 4,000 characters of the result.
+    #[prost(string, tag = "3")]
+    pub result: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConversationToolCall {
+    const NAME: &'static str = "ConversationToolCall";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConversationToolCall".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConversationToolCall".into()
+    }
+}
+/// A conversation with its messages.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Transcript {
+    /// The conversation.
+    #[prost(message, optional, tag = "1")]
+    pub conversation: ::core::option::Option<Conversation>,
+    /// Messages, the oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<ConversationMessage>,
+}
+impl ::prost::Name for Transcript {
+    const NAME: &'static str = "Transcript";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Transcript".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Transcript".into()
+    }
+}
+/// Request for ConversationService.ListConversations.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListConversationsRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Leaves out the conversations of other guests; empty for all guests.
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Most conversations in the response. 0 stands for 100, and more than 5,000 for 5,000.
+    #[prost(uint32, tag = "4")]
+    pub page_size: u32,
+}
+impl ::prost::Name for ListConversationsRequest {
+    const NAME: &'static str = "ListConversationsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListConversationsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListConversationsRequest".into()
+    }
+}
+/// Response of ConversationService.ListConversations.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListConversationsResponse {
+    /// The conversations. One that gets a message between two pages moves to the first page.
+    #[prost(message, repeated, tag = "1")]
+    pub conversations: ::prost::alloc::vec::Vec<Conversation>,
+    /// Token for the next page; empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// Number of conversations on all pages.
+    #[prost(uint32, tag = "3")]
+    pub total_size: u32,
+    /// All blocked guests, also those without a conversation.
+    #[prost(string, repeated, tag = "4")]
+    pub blocked_guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ListConversationsResponse {
+    const NAME: &'static str = "ListConversationsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListConversationsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListConversationsResponse".into()
+    }
+}
+/// Request for ConversationService.GetConversation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetConversationRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `Conversation.id`.
+    #[prost(string, tag = "2")]
+    pub conversation: ::prost::alloc::string::String,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Most messages in the response. 0 stands for 100, and more than 1,000 for 1,000.
+    #[prost(uint32, tag = "4")]
+    pub page_size: u32,
+}
+impl ::prost::Name for GetConversationRequest {
+    const NAME: &'static str = "GetConversationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetConversationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetConversationRequest".into()
+    }
+}
+/// Response of ConversationService.GetConversation.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetConversationResponse {
+    /// The conversation.
+    #[prost(message, optional, tag = "1")]
+    pub conversation: ::core::option::Option<Conversation>,
+    /// Messages, the oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<ConversationMessage>,
+    /// Token for earlier messages; empty if there are none.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetConversationResponse {
+    const NAME: &'static str = "GetConversationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetConversationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetConversationResponse".into()
+    }
+}
+/// Request for ConversationService.ExportConversations.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportConversationsRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Leaves out the conversations of other guests; empty for all guests.
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Asks for `csv` in place of `transcripts`.
+    #[prost(bool, tag = "4")]
+    pub as_csv: bool,
+}
+impl ::prost::Name for ExportConversationsRequest {
+    const NAME: &'static str = "ExportConversationsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportConversationsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportConversationsRequest".into()
+    }
+}
+/// Response of ConversationService.ExportConversations.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportConversationsResponse {
+    /// The conversations. A long one continues on the next page.
+    #[prost(message, repeated, tag = "1")]
+    pub transcripts: ::prost::alloc::vec::Vec<Transcript>,
+    /// A row for each message and each call of a tool. Only the first page has the header. An
+    /// apostrophe precedes whatever a spreadsheet could take for a formula or a number.
+    #[prost(string, tag = "2")]
+    pub csv: ::prost::alloc::string::String,
+    /// Token for the next page; empty on the last page.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportConversationsResponse {
+    const NAME: &'static str = "ExportConversationsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportConversationsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportConversationsResponse".into()
+    }
+}
+/// Request for ConversationService.TakeOverConversation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct TakeOverConversationRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `Conversation.id`.
+    #[prost(string, tag = "2")]
+    pub conversation: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TakeOverConversationRequest {
+    const NAME: &'static str = "TakeOverConversationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TakeOverConversationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TakeOverConversationRequest".into()
+    }
+}
+/// Response of ConversationService.TakeOverConversation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct TakeOverConversationResponse {}
+impl ::prost::Name for TakeOverConversationResponse {
+    const NAME: &'static str = "TakeOverConversationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TakeOverConversationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TakeOverConversationResponse".into()
+    }
+}
+/// Request for ConversationService.AnswerConversation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AnswerConversationRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `Conversation.id`.
+    #[prost(string, tag = "2")]
+    pub conversation: ::prost::alloc::string::String,
+    /// The answer: at most 4,000 characters.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// Idempotency key. A repeated call with the same key sends nothing.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AnswerConversationRequest {
+    const NAME: &'static str = "AnswerConversationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AnswerConversationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AnswerConversationRequest".into()
+    }
+}
+/// Response of ConversationService.AnswerConversation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AnswerConversationResponse {}
+impl ::prost::Name for AnswerConversationResponse {
+    const NAME: &'static str = "AnswerConversationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AnswerConversationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AnswerConversationResponse".into()
+    }
+}
+/// Request for ConversationService.HandBackConversation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HandBackConversationRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `Conversation.id`.
+    #[prost(string, tag = "2")]
+    pub conversation: ::prost::alloc::string::String,
+}
+impl ::prost::Name for HandBackConversationRequest {
+    const NAME: &'static str = "HandBackConversationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HandBackConversationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HandBackConversationRequest".into()
+    }
+}
+/// Response of ConversationService.HandBackConversation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HandBackConversationResponse {}
+impl ::prost::Name for HandBackConversationResponse {
+    const NAME: &'static str = "HandBackConversationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HandBackConversationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HandBackConversationResponse".into()
+    }
+}
+/// Request for ConversationService.BlockGuest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BlockGuestRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The guest, as in `Conversation.guest`.
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BlockGuestRequest {
+    const NAME: &'static str = "BlockGuestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BlockGuestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BlockGuestRequest".into()
+    }
+}
+/// Response of ConversationService.BlockGuest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BlockGuestResponse {}
+impl ::prost::Name for BlockGuestResponse {
+    const NAME: &'static str = "BlockGuestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BlockGuestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BlockGuestResponse".into()
+    }
+}
+/// Request for ConversationService.UnblockGuest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UnblockGuestRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The guest, as in `Conversation.guest`.
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+}
+impl ::prost::Name for UnblockGuestRequest {
+    const NAME: &'static str = "UnblockGuestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UnblockGuestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UnblockGuestRequest".into()
+    }
+}
+/// Response of ConversationService.UnblockGuest.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UnblockGuestResponse {}
+impl ::prost::Name for UnblockGuestResponse {
+    const NAME: &'static str = "UnblockGuestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UnblockGuestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UnblockGuestResponse".into()
+    }
+}
+/// Request for ConversationService.EraseGuest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EraseGuestRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The guest, as in `Conversation.guest`.
+    #[prost(string, tag = "2")]
+    pub guest: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EraseGuestRequest {
+    const NAME: &'static str = "EraseGuestRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EraseGuestRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EraseGuestRequest".into()
+    }
+}
+/// Response of ConversationService.EraseGuest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EraseGuestResponse {
+    /// Number of erased conversations; 0 for an unknown guest, and in a repeated call.
+    #[prost(uint32, tag = "1")]
+    pub conversation_count: u32,
+    /// Days of use after which no hourly or daily state of HOME has the guest's words.
+    #[prost(uint32, tag = "2")]
+    pub earlier_state_days: u32,
+    /// Days after which the retention has removed the present backups; 0 while backups are off.
+    #[prost(uint32, tag = "3")]
+    pub backup_days: u32,
+    /// One sentence for each place that may still hold the guest's words, with the time.
+    #[prost(string, repeated, tag = "4")]
+    pub remains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for EraseGuestResponse {
+    const NAME: &'static str = "EraseGuestResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EraseGuestResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EraseGuestResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod conversation_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Reads and steers the conversations between a bot and its guests.
+    ///
+    /// Only the runtime stores conversations, in the agent's HOME. Calls reach the agent's node as those
+    /// of AccessService do. The first three calls wake no agent, and also read a stopped one. The others
+    /// need a running bot, return once the copy of HOME has the change, and are safe to repeat.
+    ///
+    /// Guests choose their names and texts, so never treat those as markup.
+    #[derive(Debug, Clone)]
+    pub struct ConversationServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ConversationServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ConversationServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ConversationServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ConversationServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Lists conversations, the latest first.
+        pub async fn list_conversations(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListConversationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConversationsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/ListConversations",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.ConversationService", "ListConversations"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the latest messages of a conversation. Further pages have earlier messages.
+        pub async fn get_conversation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetConversationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/GetConversation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.ConversationService", "GetConversation"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns whole conversations, in pages of about 1 MB.
+        pub async fn export_conversations(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportConversationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportConversationsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/ExportConversations",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.v1.ConversationService",
+                        "ExportConversations",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Silences the bot in a conversation. The bot still stores the guest's messages.
+        pub async fn take_over_conversation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TakeOverConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TakeOverConversationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/TakeOverConversation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.v1.ConversationService",
+                        "TakeOverConversation",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends a person's text to the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        pub async fn answer_conversation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AnswerConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnswerConversationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/AnswerConversation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.ConversationService", "AnswerConversation"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a takeover. The bot answers from the guest's next message on.
+        pub async fn hand_back_conversation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HandBackConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HandBackConversationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/HandBackConversation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.v1.ConversationService",
+                        "HandBackConversation",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes the bot drop all messages of a guest.
+        pub async fn block_guest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BlockGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BlockGuestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/BlockGuest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ConversationService", "BlockGuest"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a block.
+        pub async fn unblock_guest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UnblockGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UnblockGuestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/UnblockGuest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ConversationService", "UnblockGuest"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a guest's conversations, files and admission from HOME and its copy. A block stays.
+        pub async fn erase_guest(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EraseGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EraseGuestResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/EraseGuest",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ConversationService", "EraseGuest"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod conversation_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ConversationServiceServer.
+    #[async_trait]
+    pub trait ConversationService: std::marker::Send + std::marker::Sync + 'static {
+        /// Lists conversations, the latest first.
+        async fn list_conversations(
+            &self,
+            request: tonic::Request<super::ListConversationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConversationsResponse>,
+            tonic::Status,
+        >;
+        /// Returns the latest messages of a conversation. Further pages have earlier messages.
+        async fn get_conversation(
+            &self,
+            request: tonic::Request<super::GetConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetConversationResponse>,
+            tonic::Status,
+        >;
+        /// Returns whole conversations, in pages of about 1 MB.
+        async fn export_conversations(
+            &self,
+            request: tonic::Request<super::ExportConversationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportConversationsResponse>,
+            tonic::Status,
+        >;
+        /// Silences the bot in a conversation. The bot still stores the guest's messages.
+        async fn take_over_conversation(
+            &self,
+            request: tonic::Request<super::TakeOverConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TakeOverConversationResponse>,
+            tonic::Status,
+        >;
+        /// Sends a person's text to the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        async fn answer_conversation(
+            &self,
+            request: tonic::Request<super::AnswerConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnswerConversationResponse>,
+            tonic::Status,
+        >;
+        /// Ends a takeover. The bot answers from the guest's next message on.
+        async fn hand_back_conversation(
+            &self,
+            request: tonic::Request<super::HandBackConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HandBackConversationResponse>,
+            tonic::Status,
+        >;
+        /// Makes the bot drop all messages of a guest.
+        async fn block_guest(
+            &self,
+            request: tonic::Request<super::BlockGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BlockGuestResponse>,
+            tonic::Status,
+        >;
+        /// Ends a block.
+        async fn unblock_guest(
+            &self,
+            request: tonic::Request<super::UnblockGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UnblockGuestResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a guest's conversations, files and admission from HOME and its copy. A block stays.
+        async fn erase_guest(
+            &self,
+            request: tonic::Request<super::EraseGuestRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EraseGuestResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Reads and steers the conversations between a bot and its guests.
+    ///
+    /// Only the runtime stores conversations, in the agent's HOME. Calls reach the agent's node as those
+    /// of AccessService do. The first three calls wake no agent, and also read a stopped one. The others
+    /// need a running bot, return once the copy of HOME has the change, and are safe to repeat.
+    ///
+    /// Guests choose their names and texts, so never treat those as markup.
+    #[derive(Debug)]
+    pub struct ConversationServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ConversationServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ConversationServiceServer<T>
+    where
+        T: ConversationService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.ConversationService/ListConversations" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListConversationsSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::ListConversationsRequest>
+                    for ListConversationsSvc<T> {
+                        type Response = super::ListConversationsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListConversationsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::list_conversations(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListConversationsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/GetConversation" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetConversationSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::GetConversationRequest>
+                    for GetConversationSvc<T> {
+                        type Response = super::GetConversationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetConversationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::get_conversation(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetConversationSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/ExportConversations" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportConversationsSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::ExportConversationsRequest>
+                    for ExportConversationsSvc<T> {
+                        type Response = super::ExportConversationsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportConversationsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::export_conversations(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportConversationsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/TakeOverConversation" => {
+                    #[allow(non_camel_case_types)]
+                    struct TakeOverConversationSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::TakeOverConversationRequest>
+                    for TakeOverConversationSvc<T> {
+                        type Response = super::TakeOverConversationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TakeOverConversationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::take_over_conversation(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TakeOverConversationSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/AnswerConversation" => {
+                    #[allow(non_camel_case_types)]
+                    struct AnswerConversationSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::AnswerConversationRequest>
+                    for AnswerConversationSvc<T> {
+                        type Response = super::AnswerConversationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AnswerConversationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::answer_conversation(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AnswerConversationSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/HandBackConversation" => {
+                    #[allow(non_camel_case_types)]
+                    struct HandBackConversationSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::HandBackConversationRequest>
+                    for HandBackConversationSvc<T> {
+                        type Response = super::HandBackConversationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HandBackConversationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::hand_back_conversation(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HandBackConversationSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/BlockGuest" => {
+                    #[allow(non_camel_case_types)]
+                    struct BlockGuestSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::BlockGuestRequest>
+                    for BlockGuestSvc<T> {
+                        type Response = super::BlockGuestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BlockGuestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::block_guest(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BlockGuestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/UnblockGuest" => {
+                    #[allow(non_camel_case_types)]
+                    struct UnblockGuestSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::UnblockGuestRequest>
+                    for UnblockGuestSvc<T> {
+                        type Response = super::UnblockGuestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UnblockGuestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::unblock_guest(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UnblockGuestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/EraseGuest" => {
+                    #[allow(non_camel_case_types)]
+                    struct EraseGuestSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::EraseGuestRequest>
+                    for EraseGuestSvc<T> {
+                        type Response = super::EraseGuestResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EraseGuestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::erase_guest(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EraseGuestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ConversationServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.ConversationService";
+    impl<T> tonic::server::NamedService for ConversationServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Request for DomainService.SetDomain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetDomainRequest {
+    /// The new settings. Absent to remove the domain and its certificate.
+    #[prost(message, optional, tag = "1")]
+    pub domain: ::core::option::Option<Domain>,
+    /// If true, the leader orders a certificate with a new key although the present one is valid.
+    #[prost(bool, tag = "2")]
+    pub renew: bool,
+    /// Idempotency key.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SetDomainRequest {
+    const NAME: &'static str = "SetDomainRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetDomainRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetDomainRequest".into()
+    }
+}
+/// Response of DomainService.SetDomain.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetDomainResponse {}
+impl ::prost::Name for SetDomainResponse {
+    const NAME: &'static str = "SetDomainResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetDomainResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetDomainResponse".into()
+    }
+}
+/// Request for DomainService.GetDomain.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetDomainRequest {}
+impl ::prost::Name for GetDomainRequest {
+    const NAME: &'static str = "GetDomainRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetDomainRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetDomainRequest".into()
+    }
+}
+/// Response of DomainService.GetDomain.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetDomainResponse {
+    /// The settings. Absent if the cluster has no domain.
+    #[prost(message, optional, tag = "1")]
+    pub domain: ::core::option::Option<Domain>,
+    /// End of the certificate. Absent while the cluster has none for this name.
+    #[prost(message, optional, tag = "2")]
+    pub expire_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time of the next order. Absent without ACME, and while `ordering` is true.
+    #[prost(message, optional, tag = "3")]
+    pub next_order_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True while an order is due or under way.
+    #[prost(bool, tag = "4")]
+    pub ordering: bool,
+    /// The error of the latest order with these settings; empty after a success.
+    #[prost(string, tag = "5")]
+    pub failure: ::prost::alloc::string::String,
+    /// The login provider, without its secret. Absent if there is none.
+    #[prost(message, optional, tag = "6")]
+    pub login_provider: ::core::option::Option<LoginProvider>,
+}
+impl ::prost::Name for GetDomainResponse {
+    const NAME: &'static str = "GetDomainResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetDomainResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetDomainResponse".into()
+    }
+}
+/// Request for DomainService.SetLoginProvider.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetLoginProviderRequest {
+    /// The new settings. Absent to remove the provider.
+    #[prost(message, optional, tag = "1")]
+    pub login_provider: ::core::option::Option<LoginProvider>,
+    /// Secret of the client, at most 2,048 bytes. Empty for a public client.
+    #[prost(string, tag = "2")]
+    pub client_secret: ::prost::alloc::string::String,
+    /// Idempotency key.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SetLoginProviderRequest {
+    const NAME: &'static str = "SetLoginProviderRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetLoginProviderRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetLoginProviderRequest".into()
+    }
+}
+/// Response of DomainService.SetLoginProvider.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SetLoginProviderResponse {}
+impl ::prost::Name for SetLoginProviderResponse {
+    const NAME: &'static str = "SetLoginProviderResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SetLoginProviderResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SetLoginProviderResponse".into()
+    }
+}
+/// The name at which nodes serve the page, webhooks and the API.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Domain {
+    /// A DNS name in lower case, with a port unless that is 443: "bots.example.com".
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// HTTPS address of an ACME directory, whose terms of service the cluster accepts. Empty if
+    /// the nodes have their own certificates.
+    #[prost(string, tag = "2")]
+    pub acme_directory: ::prost::alloc::string::String,
+    /// Root certificates of that address in PEM, at most 64 KiB. Default: those of the machine.
+    #[prost(string, tag = "3")]
+    pub acme_ca: ::prost::alloc::string::String,
+    /// Names of the workers that serve the domain beside the voters; at most 64. They get the
+    /// certificate's key, and see the tokens and secrets that visitors send.
+    #[prost(string, repeated, tag = "4")]
+    pub workers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Domain {
+    const NAME: &'static str = "Domain";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Domain".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Domain".into()
+    }
+}
+/// A provider of OpenID Connect. Its redirect address is "<https://HOST/oidc/callback".>
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct LoginProvider {
+    /// HTTPS address of the issuer, exactly as the provider states it.
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    /// Id of the client at the provider.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Scopes beside "openid" and "email", such as "groups"; at most 16.
+    #[prost(string, repeated, tag = "3")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the claim with the groups of a person. Default: "groups".
+    #[prost(string, tag = "4")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// Lifetime of a session, from a second to 30 days. Default: 12 hours.
+    #[prost(message, optional, tag = "5")]
+    pub session_ttl: ::core::option::Option<::prost_types::Duration>,
+    /// Root certificates of the provider in PEM, at most 64 KiB. Default: those of the machine.
+    #[prost(string, tag = "6")]
+    pub ca: ::prost::alloc::string::String,
+}
+impl ::prost::Name for LoginProvider {
+    const NAME: &'static str = "LoginProvider";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.LoginProvider".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.LoginProvider".into()
+    }
+}
+/// Generated client implementations.
+pub mod domain_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages the cluster's public name, its certificate and its login provider. Needs the role admin.
+    #[derive(Debug, Clone)]
+    pub struct DomainServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl DomainServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> DomainServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> DomainServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            DomainServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Sets or removes the domain. The leader orders the certificate afterwards; see GetDomain.
+        pub async fn set_domain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetDomainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetDomainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.DomainService/SetDomain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.DomainService", "SetDomain"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the settings, and the state of the certificate.
+        pub async fn get_domain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetDomainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetDomainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.DomainService/GetDomain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.DomainService", "GetDomain"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets or removes the provider of OpenID Connect, and ends all of its sessions.
+        /// The leader reads the provider's configuration first. Needs a domain.
+        pub async fn set_login_provider(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetLoginProviderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLoginProviderResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.DomainService/SetLoginProvider",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.DomainService", "SetLoginProvider"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod domain_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with DomainServiceServer.
+    #[async_trait]
+    pub trait DomainService: std::marker::Send + std::marker::Sync + 'static {
+        /// Sets or removes the domain. The leader orders the certificate afterwards; see GetDomain.
+        async fn set_domain(
+            &self,
+            request: tonic::Request<super::SetDomainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetDomainResponse>,
+            tonic::Status,
+        >;
+        /// Returns the settings, and the state of the certificate.
+        async fn get_domain(
+            &self,
+            request: tonic::Request<super::GetDomainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetDomainResponse>,
+            tonic::Status,
+        >;
+        /// Sets or removes the provider of OpenID Connect, and ends all of its sessions.
+        /// The leader reads the provider's configuration first. Needs a domain.
+        async fn set_login_provider(
+            &self,
+            request: tonic::Request<super::SetLoginProviderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLoginProviderResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Manages the cluster's public name, its certificate and its login provider. Needs the role admin.
+    #[derive(Debug)]
+    pub struct DomainServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> DomainServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for DomainServiceServer<T>
+    where
+        T: DomainService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.DomainService/SetDomain" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetDomainSvc<T: DomainService>(pub Arc<T>);
+                    impl<
+                        T: DomainService,
+                    > tonic::server::UnaryService<super::SetDomainRequest>
+                    for SetDomainSvc<T> {
+                        type Response = super::SetDomainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetDomainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as DomainService>::set_domain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetDomainSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.DomainService/GetDomain" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetDomainSvc<T: DomainService>(pub Arc<T>);
+                    impl<
+                        T: DomainService,
+                    > tonic::server::UnaryService<super::GetDomainRequest>
+                    for GetDomainSvc<T> {
+                        type Response = super::GetDomainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetDomainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as DomainService>::get_domain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetDomainSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.DomainService/SetLoginProvider" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetLoginProviderSvc<T: DomainService>(pub Arc<T>);
+                    impl<
+                        T: DomainService,
+                    > tonic::server::UnaryService<super::SetLoginProviderRequest>
+                    for SetLoginProviderSvc<T> {
+                        type Response = super::SetLoginProviderResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetLoginProviderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as DomainService>::set_login_provider(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetLoginProviderSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for DomainServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.DomainService";
+    impl<T> tonic::server::NamedService for DomainServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// One entry in the history of the cluster. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -21633,6 +24163,18 @@ pub struct Grant {
     /// Time at which the grant was created.
     #[prost(message, optional, tag = "5")]
     pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Rights beyond the role, as in CreateGrantRequest.
+    #[prost(string, repeated, tag = "830")]
+    pub may: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Time until which the invitation can be accepted. Absent if no invitation is open.
+    #[prost(message, optional, tag = "831")]
+    pub invitation_expire_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Address of the person who logs in, as in CreateGrantRequest.
+    #[prost(string, tag = "440")]
+    pub login_email: ::prost::alloc::string::String,
+    /// Group whose members log in, as in CreateGrantRequest.
+    #[prost(string, tag = "441")]
+    pub login_group: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Grant {
     const NAME: &'static str = "Grant";
@@ -21669,6 +24211,20 @@ pub struct CreateGrantRequest {
     /// Idempotency key. A retry with the same key returns the same token.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
+    /// Further rights of an owner or a deployer: "conversations" for the chats of guests, and "edit"
+    /// for the form of a bot. An admin has both.
+    #[prost(string, repeated, tag = "830")]
+    pub may: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If true, the response has an invitation for AcceptInvitation in place of the token.
+    #[prost(bool, tag = "831")]
+    pub invitation: bool,
+    /// Gives the grant to the person with this verified address at the login provider; at most 254
+    /// bytes. The response then has no token.
+    #[prost(string, tag = "440")]
+    pub login_email: ::prost::alloc::string::String,
+    /// Like `login_email`, for all members of a group at the login provider.
+    #[prost(string, tag = "441")]
+    pub login_group: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CreateGrantRequest {
     const NAME: &'static str = "CreateGrantRequest";
@@ -21863,6 +24419,45 @@ impl ::prost::Name for GetCallerResponse {
         "/fleet.v1.GetCallerResponse".into()
     }
 }
+/// Request for GrantService.AcceptInvitation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AcceptInvitationRequest {
+    /// Idempotency key. A retry with the same key returns the same token, so choose a random key.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptInvitationRequest {
+    const NAME: &'static str = "AcceptInvitationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptInvitationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptInvitationRequest".into()
+    }
+}
+/// Response of GrantService.AcceptInvitation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct AcceptInvitationResponse {
+    /// The grant.
+    #[prost(message, optional, tag = "1")]
+    pub grant: ::core::option::Option<Grant>,
+    /// The token. It is a secret.
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for AcceptInvitationResponse {
+    const NAME: &'static str = "AcceptInvitationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.AcceptInvitationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.AcceptInvitationResponse".into()
+    }
+}
 /// The rights of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -22036,6 +24631,33 @@ pub mod grant_service_client {
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "CreateGrant"));
             self.inner.unary(req, path, codec).await
         }
+        /// Exchanges the invitation that the caller shows as its token for the token of the grant.
+        ///
+        /// An invitation works once, within 7 days, and for no other method.
+        pub async fn accept_invitation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptInvitationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptInvitationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.GrantService/AcceptInvitation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.GrantService", "AcceptInvitation"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists all grants, without their tokens. Needs the role admin.
         pub async fn list_grants(
             &mut self,
@@ -22162,6 +24784,16 @@ pub mod grant_service_server {
             request: tonic::Request<super::CreateGrantRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CreateGrantResponse>,
+            tonic::Status,
+        >;
+        /// Exchanges the invitation that the caller shows as its token for the token of the grant.
+        ///
+        /// An invitation works once, within 7 days, and for no other method.
+        async fn accept_invitation(
+            &self,
+            request: tonic::Request<super::AcceptInvitationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptInvitationResponse>,
             tonic::Status,
         >;
         /// Lists all grants, without their tokens. Needs the role admin.
@@ -22310,6 +24942,52 @@ pub mod grant_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateGrantSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.GrantService/AcceptInvitation" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcceptInvitationSvc<T: GrantService>(pub Arc<T>);
+                    impl<
+                        T: GrantService,
+                    > tonic::server::UnaryService<super::AcceptInvitationRequest>
+                    for AcceptInvitationSvc<T> {
+                        type Response = super::AcceptInvitationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcceptInvitationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as GrantService>::accept_invitation(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcceptInvitationSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -22542,6 +25220,1265 @@ pub mod grant_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "fleet.v1.GrantService";
     impl<T> tonic::server::NamedService for GrantServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The settings of a bot that its owner may edit. The server sets all fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BotForm {
+    /// As in Bot. After a failed edit, the form keeps the values of that edit.
+    #[prost(string, tag = "1")]
+    pub persona: ::prost::alloc::string::String,
+    /// As in Bot.
+    #[prost(string, tag = "2")]
+    pub apology: ::prost::alloc::string::String,
+    /// As in Bot.
+    #[prost(enumeration = "bot::Audience", tag = "3")]
+    pub audience: i32,
+    /// The audiences that an edit may choose, because they open no ability.
+    #[prost(enumeration = "bot::Audience", repeated, tag = "4")]
+    pub audiences: ::prost::alloc::vec::Vec<i32>,
+    /// The bot's channels by name.
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub channels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ChannelForm,
+    >,
+    /// Version of the settings, for EditBotRequest.
+    #[prost(string, tag = "6")]
+    pub etag: ::prost::alloc::string::String,
+    /// Number of the change of the latest edit or undo; 0 if the fleet remembers none.
+    #[prost(uint64, tag = "7")]
+    pub change_number: u64,
+    /// State of that change. After STATE_STOPPED the bot runs with its previous settings.
+    #[prost(enumeration = "change::State", tag = "8")]
+    pub change_state: i32,
+    /// Reason why that change has stopped, in words.
+    #[prost(string, tag = "9")]
+    pub change_message: ::prost::alloc::string::String,
+    /// True if that change is an undo.
+    #[prost(bool, tag = "10")]
+    pub undone: bool,
+    /// True if UndoBotEdit can take that change back.
+    #[prost(bool, tag = "11")]
+    pub can_undo: bool,
+    /// The text that an empty `apology` stands for.
+    #[prost(string, tag = "12")]
+    pub default_apology: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BotForm {
+    const NAME: &'static str = "BotForm";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BotForm".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BotForm".into()
+    }
+}
+/// A channel in a BotForm.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ChannelForm {
+    /// The credentials that an edit may replace, "token", "app_token" or "password". The value is true
+    /// if the credential is stored.
+    #[prost(btree_map = "string, bool", tag = "1")]
+    pub credentials: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        bool,
+    >,
+    /// Ids of invited guests.
+    #[prost(string, repeated, tag = "2")]
+    pub invited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ChannelForm {
+    const NAME: &'static str = "ChannelForm";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ChannelForm".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ChannelForm".into()
+    }
+}
+/// Request for HostingService.GetBotForm.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetBotFormRequest {
+    /// Resource name of the bot: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GetBotFormRequest {
+    const NAME: &'static str = "GetBotFormRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetBotFormRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetBotFormRequest".into()
+    }
+}
+/// Response of HostingService.GetBotForm.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetBotFormResponse {
+    /// The form.
+    #[prost(message, optional, tag = "1")]
+    pub form: ::core::option::Option<BotForm>,
+}
+impl ::prost::Name for GetBotFormResponse {
+    const NAME: &'static str = "GetBotFormResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetBotFormResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetBotFormResponse".into()
+    }
+}
+/// Request for HostingService.EditBot. An absent field keeps its value.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EditBotRequest {
+    /// Resource name of the bot: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// New persona, as in Bot.
+    #[prost(string, optional, tag = "2")]
+    pub persona: ::core::option::Option<::prost::alloc::string::String>,
+    /// New apology, as in Bot.
+    #[prost(string, optional, tag = "3")]
+    pub apology: ::core::option::Option<::prost::alloc::string::String>,
+    /// New audience, one of `BotForm.audiences`.
+    #[prost(enumeration = "bot::Audience", tag = "4")]
+    pub audience: i32,
+    /// Edits of channels that the bot has, by name.
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub channels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ChannelEdit,
+    >,
+    /// `BotForm.etag`, or empty. The call fails with ETAG_OUTDATED if the bot has changed since.
+    #[prost(string, tag = "6")]
+    pub etag: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "7")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EditBotRequest {
+    const NAME: &'static str = "EditBotRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EditBotRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EditBotRequest".into()
+    }
+}
+/// The edit of one channel.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ChannelEdit {
+    /// New values for keys of `ChannelForm.credentials`, of at most 1024 bytes. No call returns them.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub credentials: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Ids of guests to invite.
+    #[prost(string, repeated, tag = "2")]
+    pub invite: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of guests who are invited no longer.
+    #[prost(string, repeated, tag = "3")]
+    pub uninvite: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ChannelEdit {
+    const NAME: &'static str = "ChannelEdit";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ChannelEdit".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ChannelEdit".into()
+    }
+}
+/// Response of HostingService.EditBot.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EditBotResponse {
+    /// The form. The bot may still run with its previous settings.
+    #[prost(message, optional, tag = "1")]
+    pub form: ::core::option::Option<BotForm>,
+    /// True if the bot had these values already, so that no change has begun.
+    #[prost(bool, tag = "2")]
+    pub unchanged: bool,
+}
+impl ::prost::Name for EditBotResponse {
+    const NAME: &'static str = "EditBotResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EditBotResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EditBotResponse".into()
+    }
+}
+/// Request for HostingService.UndoBotEdit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UndoBotEditRequest {
+    /// Resource name of the bot: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `BotForm.change_number`, so that the call undoes no later edit; 0 for any.
+    #[prost(uint64, tag = "2")]
+    pub change_number: u64,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for UndoBotEditRequest {
+    const NAME: &'static str = "UndoBotEditRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UndoBotEditRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UndoBotEditRequest".into()
+    }
+}
+/// Response of HostingService.UndoBotEdit.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct UndoBotEditResponse {
+    /// The form.
+    #[prost(message, optional, tag = "1")]
+    pub form: ::core::option::Option<BotForm>,
+}
+impl ::prost::Name for UndoBotEditResponse {
+    const NAME: &'static str = "UndoBotEditResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.UndoBotEditResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.UndoBotEditResponse".into()
+    }
+}
+/// Request for HostingService.CopyFleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct CopyFleetRequest {
+    /// Resource name of the fleet to copy: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Last part of the new fleet's name. Required.
+    #[prost(string, tag = "2")]
+    pub fleet_id: ::prost::alloc::string::String,
+    /// The new owner's id by the name of a channel. Required unless a bot's audience is everyone.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub owner_ids: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+    /// As in CreateAgentRequest.
+    #[prost(bool, tag = "5")]
+    pub allow_overcommit: bool,
+}
+impl ::prost::Name for CopyFleetRequest {
+    const NAME: &'static str = "CopyFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CopyFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CopyFleetRequest".into()
+    }
+}
+/// Response of HostingService.CopyFleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct CopyFleetResponse {
+    /// The new fleet, with the secrets that it needs.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<FleetSummary>,
+    /// One sentence for each part that was left out, or that the operator should check.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for CopyFleetResponse {
+    const NAME: &'static str = "CopyFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.CopyFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.CopyFleetResponse".into()
+    }
+}
+/// Request for HostingService.SuspendFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SuspendFleetRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Text for the owner: one line of at most 500 bytes. May be empty.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SuspendFleetRequest {
+    const NAME: &'static str = "SuspendFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SuspendFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SuspendFleetRequest".into()
+    }
+}
+/// Response of HostingService.SuspendFleet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SuspendFleetResponse {}
+impl ::prost::Name for SuspendFleetResponse {
+    const NAME: &'static str = "SuspendFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SuspendFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SuspendFleetResponse".into()
+    }
+}
+/// Request for HostingService.ResumeFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ResumeFleetRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key; see CreateAgentRequest.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ResumeFleetRequest {
+    const NAME: &'static str = "ResumeFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ResumeFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ResumeFleetRequest".into()
+    }
+}
+/// Response of HostingService.ResumeFleet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ResumeFleetResponse {}
+impl ::prost::Name for ResumeFleetResponse {
+    const NAME: &'static str = "ResumeFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ResumeFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ResumeFleetResponse".into()
+    }
+}
+/// The state and the cost of a fleet. The server sets all fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct FleetSummary {
+    /// Resource name of the fleet: "fleets/{fleet}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Number of agents, without those that are being deleted.
+    #[prost(uint32, tag = "2")]
+    pub agents: u32,
+    /// Number of agents that serve.
+    #[prost(uint32, tag = "3")]
+    pub serving: u32,
+    /// Number of agents that are not to run.
+    #[prost(uint32, tag = "4")]
+    pub stopped: u32,
+    /// Reason of the first agent that is to run and does not serve. Not set if there is none.
+    #[prost(enumeration = "agent_condition::Reason", tag = "5")]
+    pub reason: i32,
+    /// Beginning of the suspension. Absent unless the fleet is suspended.
+    #[prost(message, optional, tag = "6")]
+    pub suspend_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The operator's text about the suspension.
+    #[prost(string, tag = "7")]
+    pub suspend_message: ::prost::alloc::string::String,
+    /// As in Fleet.
+    #[prost(string, tag = "8")]
+    pub currency: ::prost::alloc::string::String,
+    /// As in Fleet.
+    #[prost(string, tag = "9")]
+    pub contact: ::prost::alloc::string::String,
+    /// Usage of today in UTC.
+    #[prost(message, optional, tag = "10")]
+    pub today: ::core::option::Option<TokenCounts>,
+    /// Usage of this month in UTC, including today.
+    #[prost(message, optional, tag = "11")]
+    pub this_month: ::core::option::Option<TokenCounts>,
+    /// Usage of the previous month in UTC.
+    #[prost(message, optional, tag = "12")]
+    pub last_month: ::core::option::Option<TokenCounts>,
+    /// The budgets of the whole fleet.
+    #[prost(message, repeated, tag = "13")]
+    pub budgets: ::prost::alloc::vec::Vec<BudgetUsage>,
+    /// Ids of the secrets without a value, except for those of channels.
+    #[prost(string, repeated, tag = "14")]
+    pub missing_secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of the secrets of channels without a value. The owner can supply them with EditBot.
+    #[prost(string, repeated, tag = "15")]
+    pub missing_channel_secret_ids: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for FleetSummary {
+    const NAME: &'static str = "FleetSummary";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FleetSummary".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FleetSummary".into()
+    }
+}
+/// Request for HostingService.ListFleetSummaries.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListFleetSummariesRequest {
+    /// One fleet, "fleets/{fleet}". Empty or "fleets/-" for all fleets.
+    #[prost(string, tag = "1")]
+    pub parent: ::prost::alloc::string::String,
+    /// Most fleets in the response, at most 1,000. Default: 500.
+    #[prost(int32, tag = "2")]
+    pub page_size: i32,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListFleetSummariesRequest {
+    const NAME: &'static str = "ListFleetSummariesRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListFleetSummariesRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListFleetSummariesRequest".into()
+    }
+}
+/// Response of HostingService.ListFleetSummaries.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListFleetSummariesResponse {
+    /// The fleets, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub summaries: ::prost::alloc::vec::Vec<FleetSummary>,
+    /// Token for the next page; empty after the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListFleetSummariesResponse {
+    const NAME: &'static str = "ListFleetSummariesResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListFleetSummariesResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListFleetSummariesResponse".into()
+    }
+}
+/// Generated client implementations.
+pub mod hosting_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Serves an operator who hosts bots for others, and the owners of those bots.
+    #[derive(Debug, Clone)]
+    pub struct HostingServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HostingServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HostingServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HostingServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HostingServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the settings of a bot that its owner may edit, with the state of the latest edit.
+        pub async fn get_bot_form(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBotFormRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBotFormResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/GetBotForm",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "GetBotForm"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Edits a bot. Needs the right "edit".
+        ///
+        /// The edit is one change of the fleet, so a bot that fails with it gets its previous settings
+        /// and tokens back. Call a voter. A worker refuses this call, because tokens are secrets.
+        pub async fn edit_bot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EditBotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EditBotResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/EditBot",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "EditBot"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Takes the latest edit of a bot back. Needs the right "edit".
+        pub async fn undo_bot_edit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndoBotEditRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UndoBotEditResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/UndoBotEdit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "UndoBotEdit"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates a fleet with the definitions of another fleet, and starts its agents. Needs an admin.
+        ///
+        /// The new fleet gets no values of secrets, HOMEs, accounts, ids of persons, grants or schedules.
+        pub async fn copy_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyFleetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/CopyFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "CopyFleet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops the agents of a fleet, and refuses every start until ResumeFleet. Needs an admin.
+        pub async fn suspend_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SuspendFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SuspendFleetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/SuspendFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "SuspendFleet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a suspension, and starts the agents that the suspension has stopped. Needs an admin.
+        pub async fn resume_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeFleetResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/ResumeFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HostingService", "ResumeFleet"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the state and the cost of fleets.
+        pub async fn list_fleet_summaries(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFleetSummariesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFleetSummariesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HostingService/ListFleetSummaries",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.HostingService", "ListFleetSummaries"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod hosting_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with HostingServiceServer.
+    #[async_trait]
+    pub trait HostingService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the settings of a bot that its owner may edit, with the state of the latest edit.
+        async fn get_bot_form(
+            &self,
+            request: tonic::Request<super::GetBotFormRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBotFormResponse>,
+            tonic::Status,
+        >;
+        /// Edits a bot. Needs the right "edit".
+        ///
+        /// The edit is one change of the fleet, so a bot that fails with it gets its previous settings
+        /// and tokens back. Call a voter. A worker refuses this call, because tokens are secrets.
+        async fn edit_bot(
+            &self,
+            request: tonic::Request<super::EditBotRequest>,
+        ) -> std::result::Result<tonic::Response<super::EditBotResponse>, tonic::Status>;
+        /// Takes the latest edit of a bot back. Needs the right "edit".
+        async fn undo_bot_edit(
+            &self,
+            request: tonic::Request<super::UndoBotEditRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UndoBotEditResponse>,
+            tonic::Status,
+        >;
+        /// Creates a fleet with the definitions of another fleet, and starts its agents. Needs an admin.
+        ///
+        /// The new fleet gets no values of secrets, HOMEs, accounts, ids of persons, grants or schedules.
+        async fn copy_fleet(
+            &self,
+            request: tonic::Request<super::CopyFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyFleetResponse>,
+            tonic::Status,
+        >;
+        /// Stops the agents of a fleet, and refuses every start until ResumeFleet. Needs an admin.
+        async fn suspend_fleet(
+            &self,
+            request: tonic::Request<super::SuspendFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SuspendFleetResponse>,
+            tonic::Status,
+        >;
+        /// Ends a suspension, and starts the agents that the suspension has stopped. Needs an admin.
+        async fn resume_fleet(
+            &self,
+            request: tonic::Request<super::ResumeFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeFleetResponse>,
+            tonic::Status,
+        >;
+        /// Lists the state and the cost of fleets.
+        async fn list_fleet_summaries(
+            &self,
+            request: tonic::Request<super::ListFleetSummariesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListFleetSummariesResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Serves an operator who hosts bots for others, and the owners of those bots.
+    #[derive(Debug)]
+    pub struct HostingServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> HostingServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for HostingServiceServer<T>
+    where
+        T: HostingService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.HostingService/GetBotForm" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetBotFormSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::GetBotFormRequest>
+                    for GetBotFormSvc<T> {
+                        type Response = super::GetBotFormResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBotFormRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::get_bot_form(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetBotFormSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/EditBot" => {
+                    #[allow(non_camel_case_types)]
+                    struct EditBotSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::EditBotRequest>
+                    for EditBotSvc<T> {
+                        type Response = super::EditBotResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EditBotRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::edit_bot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EditBotSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/UndoBotEdit" => {
+                    #[allow(non_camel_case_types)]
+                    struct UndoBotEditSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::UndoBotEditRequest>
+                    for UndoBotEditSvc<T> {
+                        type Response = super::UndoBotEditResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UndoBotEditRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::undo_bot_edit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UndoBotEditSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/CopyFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct CopyFleetSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::CopyFleetRequest>
+                    for CopyFleetSvc<T> {
+                        type Response = super::CopyFleetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::copy_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CopyFleetSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/SuspendFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct SuspendFleetSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::SuspendFleetRequest>
+                    for SuspendFleetSvc<T> {
+                        type Response = super::SuspendFleetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SuspendFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::suspend_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SuspendFleetSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/ResumeFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeFleetSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::ResumeFleetRequest>
+                    for ResumeFleetSvc<T> {
+                        type Response = super::ResumeFleetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::resume_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeFleetSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HostingService/ListFleetSummaries" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListFleetSummariesSvc<T: HostingService>(pub Arc<T>);
+                    impl<
+                        T: HostingService,
+                    > tonic::server::UnaryService<super::ListFleetSummariesRequest>
+                    for ListFleetSummariesSvc<T> {
+                        type Response = super::ListFleetSummariesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListFleetSummariesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HostingService>::list_fleet_summaries(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListFleetSummariesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for HostingServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.HostingService";
+    impl<T> tonic::server::NamedService for HostingServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -23386,6 +27323,9 @@ pub struct Notifier {
     /// Reason why the latest attempt failed; empty if it did not.
     #[prost(string, tag = "5")]
     pub failure: ::prost::alloc::string::String,
+    /// The only fleet whose problems the target hears: "fleets/{fleet}". Empty for the whole cluster.
+    #[prost(string, tag = "6")]
+    pub fleet: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Notifier`.
 pub mod notifier {
@@ -23496,6 +27436,9 @@ pub struct CreateNotifierRequest {
     /// Makes it safe to repeat the call.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// The only fleet whose problems the target hears: "fleets/{fleet}". Empty for the whole cluster.
+    #[prost(string, tag = "4")]
+    pub fleet: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CreateNotifierRequest {
     const NAME: &'static str = "CreateNotifierRequest";
@@ -23743,7 +27686,7 @@ pub mod notifier_service_client {
                 .insert(GrpcMethod::new("fleet.v1.NotifierService", "CreateNotifier"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists all notifiers, without their addresses. A cluster has at most 32.
+        /// Lists all notifiers, without their addresses.
         pub async fn list_notifiers(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNotifiersRequest>,
@@ -23843,7 +27786,7 @@ pub mod notifier_service_server {
             tonic::Response<super::CreateNotifierResponse>,
             tonic::Status,
         >;
-        /// Lists all notifiers, without their addresses. A cluster has at most 32.
+        /// Lists all notifiers, without their addresses.
         async fn list_notifiers(
             &self,
             request: tonic::Request<super::ListNotifiersRequest>,

@@ -1,9 +1,10 @@
 //! Everything that the listeners need from the host of their own node.
 
-use std::sync::Arc;
+use std::{net::SocketAddrV4, sync::Arc};
 
+use fleet_definition::history::{Reply, Request};
 use fleet_host::{Answers, Connection, CopyOutcome, Host, Running};
-use fleet_ingress::KeyHolder;
+use fleet_ingress::{KeyHolder, Outbound};
 use fleet_proto::{
     host::Addressee,
     v1::{
@@ -12,7 +13,7 @@ use fleet_proto::{
         ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
     },
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, HostPort};
 use futures::FutureExt;
 use tokio::sync::watch;
 use tonic::{Status, Streaming};
@@ -28,6 +29,13 @@ pub trait LocalHost: Send + Sync {
 
     /// Returns the agent that has a key and a lease.
     fn holder_of(&self, key: &str) -> Option<KeyHolder>;
+
+    /// Connects the agent that calls from `client` to one of its allowed hosts.
+    async fn open_outbound(
+        &self,
+        client: SocketAddrV4,
+        host: &HostPort,
+    ) -> Result<Outbound, Status>;
 
     /// Refuses an old leader, and a call for another node or epoch.
     async fn check_leader(&self, addressee: Option<Addressee>) -> Result<(), Status>;
@@ -75,12 +83,24 @@ pub trait LocalHost: Send + Sync {
 
     /// Admits a waiting person.
     async fn admit_person(&self, id: &AgentId, request: &AdmitPersonRequest) -> Result<(), Status>;
+
+    /// Reads or changes the stored conversations of an agent.
+    async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status>;
 }
 
 #[tonic::async_trait]
 impl LocalHost for Host {
     fn members(&self) -> watch::Receiver<Vec<Member>> {
         Host::members(self)
+    }
+
+    async fn open_outbound(
+        &self,
+        client: SocketAddrV4,
+        host: &HostPort,
+    ) -> Result<Outbound, Status> {
+        let opened = Host::open_outbound(self, client, host).await?;
+        Ok(Outbound { stream: Box::new(opened.stream), revoked: opened.revoked })
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {
@@ -164,5 +184,9 @@ impl LocalHost for Host {
 
     async fn admit_person(&self, id: &AgentId, request: &AdmitPersonRequest) -> Result<(), Status> {
         Host::admit_person(self, id, request).await
+    }
+
+    async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status> {
+        Host::ask_history(self, id, request).await
     }
 }

@@ -11,10 +11,13 @@
 //!
 //! `chat.rs` decides about the repeats of messages.
 //! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
+//! `conversations.rs` is `ConversationService`, and `activity.rs` counts guests and messages.
 //!
 //! This folder imports no other folder.
 
+mod activity;
 mod chat;
+mod conversations;
 mod local;
 mod open;
 mod route;
@@ -32,13 +35,15 @@ use fleet_proto::{
     host::route_service_server::RouteServiceServer,
     resource,
     v1::{
-        AdmitPersonRequest, AdmitPersonResponse, ExecRequest, ExecResponse, InvokeToolRequest,
-        InvokeToolResponse, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
-        ListToolsResponse, ListWaitingPersonsRequest, ListWaitingPersonsResponse,
-        OpenConnectionRequest, OpenConnectionResponse, ResetConfigRequest, ResetConfigResponse,
-        SendMessageRequest, SendMessageResponse, WaitingPerson,
+        AdmitPersonRequest, AdmitPersonResponse, ExecRequest, ExecResponse, GetActivityRequest,
+        GetActivityResponse, InvokeToolRequest, InvokeToolResponse, LinkChannelRequest,
+        LinkChannelResponse, ListToolsRequest, ListToolsResponse, ListWaitingPersonsRequest,
+        ListWaitingPersonsResponse, OpenConnectionRequest, OpenConnectionResponse,
+        ResetConfigRequest, ResetConfigResponse, SendMessageRequest, SendMessageResponse,
+        WaitingPerson,
         access_service_client::AccessServiceClient,
         access_service_server::{AccessService, AccessServiceServer},
+        conversation_service_server::ConversationServiceServer,
         exec_request, open_connection_request,
     },
 };
@@ -226,6 +231,11 @@ pub fn add_services(listener: &mut RoutesBuilder, agents: &Agents) {
             .accept_compressed(CompressionEncoding::Gzip)
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX + limits::ATTACHMENTS_BYTES_MAX)
             .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
+    );
+    listener.add_service(
+        ConversationServiceServer::new(agents.clone())
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX),
     );
     listener.add_service(RouteServiceServer::new(RouteAnswers(agents.routes.clone())));
 }
@@ -546,5 +556,12 @@ impl AccessService for Agents {
             admitted.boxed()
         };
         self.reach(&asked.name, request.metadata(), admit).await
+    }
+
+    async fn get_activity(
+        &self,
+        request: Request<GetActivityRequest>,
+    ) -> Result<Response<GetActivityResponse>, Status> {
+        self.activity(&request).await
     }
 }

@@ -71,6 +71,7 @@ fn place(state: &State, id: &AgentId) -> Option<Place> {
         is_moving,
         repeats_chats: state.fleets().get(&id.fleet).and_then(|it| it.models.repeats_chats),
         chats_run_once: state.compatibility().chats_run_once,
+        backup_days: state.backups().map_or(0, fleet_control::backup::retention::days_kept),
     })
 }
 

@@ -1,15 +1,19 @@
 //! Lets the node's daemon reach the scripted agents, with the refusals of the real host.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::{SocketAddr, SocketAddrV4},
+    sync::Arc,
+};
 
 use fleet_control::auth::membership::Membership;
 use fleet_core::scheduler::condition::Outcome as Counted;
+use fleet_definition::history;
 use fleet_definition::models::entry_key;
 use fleet_host::{
     Answers, Connection,
     rules::{check_message, public_port, refusal_for_caller as refused},
 };
-use fleet_ingress::KeyHolder;
+use fleet_ingress::{KeyHolder, Outbound};
 use fleet_proto::{
     host::{Addressee, Assignment},
     v1::{
@@ -20,7 +24,7 @@ use fleet_proto::{
     },
 };
 use fleet_server::{Command, LocalHost};
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, HostPort, NodeId};
 use futures::{FutureExt, StreamExt, stream};
 use tokio::{net::TcpStream, sync::watch};
 use tonic::{Code, Status};
@@ -120,6 +124,10 @@ impl Membership for ScriptedHost {
 impl LocalHost for ScriptedHost {
     fn members(&self) -> watch::Receiver<Vec<Member>> {
         self.members.subscribe()
+    }
+
+    async fn open_outbound(&self, _: SocketAddrV4, _: &HostPort) -> Result<Outbound, Status> {
+        Err(Status::permission_denied("scripted agents have no sockets"))
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {
@@ -236,5 +244,27 @@ impl LocalHost for ScriptedHost {
     async fn admit_person(&self, id: &AgentId, _: &AdmitPersonRequest) -> Result<(), Status> {
         self.reach(id)?;
         Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", id, "refused: nobody waits"))
+    }
+
+    /// Every agent has one conversation, whose only message repeats the request.
+    async fn ask_history(
+        &self,
+        id: &AgentId,
+        request: &history::Request,
+    ) -> Result<history::Reply, Status> {
+        self.reach(id)?;
+        let conversation =
+            serde_json::json!({"id": "c", "guest": "telegram:1", "guest_name": "=A"});
+        let text = serde_json::json!(request).to_string();
+        let messages = serde_json::json!([{"author": "guest", "at_ms": 1_000, "text": text}]);
+        let reply = serde_json::json!({
+            "conversations": [conversation],
+            "conversation": conversation,
+            "messages": messages,
+            "transcripts": [{"conversation": conversation, "messages": messages}],
+            "total": 1,
+            "erased": 1,
+        });
+        Ok(serde_json::from_value(reply).expect("the reply has the documented form"))
     }
 }

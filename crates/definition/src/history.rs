@@ -1,0 +1,224 @@
+//! Describes the command that reads and changes the conversations in a runtime's own store.
+//!
+//! The command reads one [`Request`] as JSON, and writes one [`Reply`].
+
+use std::{collections::BTreeMap, path::Path};
+
+use fleet_proto::{
+    convert::api::timestamp,
+    v1::{self, conversation_message::Author},
+};
+use fleet_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{channels::one_line, template::Variables};
+
+/// Longest name or preview, in characters.
+const LINE_CHARS_MAX: usize = 200;
+/// The end of the year 9999, in milliseconds. JSON has no form for a later time.
+const TIME_MAX_MS: u64 = 253_402_300_799_999;
+
+/// The table `history` of a runtime definition.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct History {
+    /// Program and arguments.
+    pub command: Vec<String>,
+    /// A file that installations without the command lack.
+    pub requires: Option<String>,
+    /// Further variables of the command.
+    #[serde(default)]
+    pub environment: BTreeMap<String, String>,
+}
+
+impl History {
+    /// Returns whether the installation with these variables has the command. This blocks.
+    pub fn is_installed(&self, variables: &Variables) -> bool {
+        self.requires.iter().all(|it| variables.fill(it).is_ok_and(|it| Path::new(&it).exists()))
+    }
+}
+
+/// The input of the command.
+#[derive(Clone, Serialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+#[allow(missing_docs, reason = "docs/reference/runtimes.md describes each key")]
+pub enum Request {
+    List { guest: String, limit: u32, cursor: String },
+    Read { conversation: String, limit: u32, cursor: String },
+    Export { guest: String, cursor: String },
+    Count { periods: Vec<Period> },
+    TakeOver { conversation: String },
+    HandBack { conversation: String },
+    Answer { conversation: String, text: String, request_id: String },
+    Block { guest: String },
+    Unblock { guest: String },
+    Erase { guest: String },
+}
+
+impl Request {
+    /// Returns whether the request changes nothing, and so needs no running agent.
+    pub fn only_reads(&self) -> bool {
+        matches!(
+            self,
+            Self::List { .. } | Self::Read { .. } | Self::Export { .. } | Self::Count { .. }
+        )
+    }
+}
+
+/// A period, in milliseconds since 1970.
+#[derive(Clone, Copy, Serialize)]
+pub struct Period {
+    /// The first moment.
+    pub from_ms: u64,
+    /// The first moment after the period.
+    pub to_ms: u64,
+}
+
+/// The kinds of failure that the command reports.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Failure {
+    /// The conversation does not exist.
+    NotFound,
+    /// An answer needs a takeover.
+    NotTakenOver,
+    /// The cursor comes from no earlier reply.
+    BadCursor,
+    /// This version or this agent cannot do that.
+    Unsupported,
+    /// A repeated request may succeed.
+    NotNow,
+    /// Any other failure.
+    #[serde(other)]
+    Refused,
+}
+
+/// The output of the command. Each request fills only some of the keys.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+#[allow(missing_docs, reason = "docs/reference/runtimes.md describes each key")]
+pub struct Reply {
+    pub error: Option<Failure>,
+    pub message: String,
+    pub conversations: Vec<Conversation>,
+    pub total: u32,
+    pub blocked: Vec<String>,
+    pub conversation: Conversation,
+    pub messages: Vec<Message>,
+    pub transcripts: Vec<Transcript>,
+    pub next: String,
+    pub periods: Vec<Counts>,
+    pub accounts: BTreeMap<String, String>,
+    pub erased: u32,
+    pub remains: Vec<String>,
+}
+
+impl Reply {
+    /// Returns the arguments and the results of all calls of tools.
+    pub fn tool_texts(&mut self) -> impl Iterator<Item = &mut String> {
+        let exported = self.transcripts.iter_mut().flat_map(|it| &mut it.messages);
+        let calls = self.messages.iter_mut().chain(exported).flat_map(|it| &mut it.tool_calls);
+        calls.flat_map(|it| [&mut it.arguments, &mut it.result])
+    }
+}
+
+/// The activity in one [`Period`].
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+#[allow(missing_docs, reason = "`fleet.v1.Activity` describes each number")]
+pub struct Counts {
+    pub guests: u32,
+    pub messages: u32,
+    pub answers: u32,
+    pub median_answer_ms: u64,
+}
+
+/// The command's form of [`v1::Conversation`].
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Conversation {
+    id: String,
+    guest: String,
+    guest_name: String,
+    channel: String,
+    updated_ms: u64,
+    message_count: u32,
+    preview: String,
+    is_taken_over: bool,
+    is_blocked: bool,
+}
+
+/// The command's form of [`v1::ConversationMessage`].
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Message {
+    author: String,
+    at_ms: u64,
+    text: String,
+    tool_calls: Vec<ToolCall>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ToolCall {
+    name: String,
+    arguments: String,
+    result: String,
+}
+
+/// The command's form of [`v1::Transcript`].
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Transcript {
+    conversation: Conversation,
+    messages: Vec<Message>,
+}
+
+fn known_time(ms: u64) -> Option<Timestamp> {
+    (1..=TIME_MAX_MS).contains(&ms).then_some(Timestamp(ms))
+}
+
+impl From<Conversation> for v1::Conversation {
+    fn from(it: Conversation) -> Self {
+        Self {
+            id: it.id,
+            guest: it.guest,
+            guest_name: one_line(&it.guest_name, LINE_CHARS_MAX),
+            channel: it.channel,
+            update_time: known_time(it.updated_ms).map(timestamp),
+            message_count: it.message_count,
+            preview: one_line(&it.preview, LINE_CHARS_MAX),
+            taken_over: it.is_taken_over,
+            blocked: it.is_blocked,
+        }
+    }
+}
+
+impl From<Message> for v1::ConversationMessage {
+    fn from(it: Message) -> Self {
+        let author = match it.author.as_str() {
+            "guest" => Author::Guest,
+            "bot" => Author::Bot,
+            "owner" => Author::Owner,
+            _ => Author::Unspecified,
+        };
+        let call = |ToolCall { name, arguments, result }| v1::ConversationToolCall {
+            tool: one_line(&name, LINE_CHARS_MAX),
+            arguments,
+            result,
+        };
+        Self {
+            author: author.into(),
+            create_time: known_time(it.at_ms).map(timestamp),
+            text: it.text,
+            tool_calls: it.tool_calls.into_iter().map(call).collect(),
+        }
+    }
+}
+
+impl From<Transcript> for v1::Transcript {
+    fn from(it: Transcript) -> Self {
+        let messages = it.messages.into_iter().map(Into::into).collect();
+        Self { conversation: Some(it.conversation.into()), messages }
+    }
+}

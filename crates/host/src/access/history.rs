@@ -1,0 +1,257 @@
+//! Asks a runtime about its stored conversations, through the command in its table `history`.
+//!
+//! The command has the agent's user and confinement, because the agent controls the store. The
+//! daemon parses only the command's reply, and logs no part of a request or a reply.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use fleet_definition::{
+    channels::one_line,
+    history::{Failure, Reply, Request},
+    masking::without_secrets,
+};
+use fleet_home::HomeLabel;
+use fleet_process::{AgentProcess, BesideAgent, LaunchSpec, LeaseCheck, Output};
+use fleet_proto::{convert::api::home, error::invalid_field, host::Assignment};
+use fleet_types::{AgentId, limits::QUOTE_CHARS_MAX};
+use tokio::{task::spawn_blocking, time::timeout};
+use tonic::{Code, Status};
+
+use super::{CopyBarrier, history_readers::ReaderGroup, open_calls::OpenCalls, refused};
+use crate::{
+    agent::start_key::StartKey,
+    homes::{arrival::follows, demands::Outcome},
+    host::{Host, class_of},
+};
+
+/// Longest time for a read, with the wait for its turn.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest time for a change, without the wake and the copy.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLY_BYTES_MAX: usize = 3 << 20;
+
+static CALLS: OpenCalls = OpenCalls::new(16, "calls about conversations");
+
+/// One request to one agent.
+#[derive(Clone)]
+struct Call {
+    host: Host,
+    id: AgentId,
+    assignment: Arc<Assignment>,
+}
+
+impl Call {
+    fn away(&self, why: impl ToString) -> Status {
+        self.host.away(&self.id, &why.to_string())
+    }
+
+    fn unsupported(&self, why: &str) -> Status {
+        refused(Code::FailedPrecondition, "NOT_SUPPORTED", &self.id, why)
+    }
+
+    fn failed(&self, why: &str) -> Status {
+        let node = &self.host.node().node_name;
+        let why = format!(
+            "gives no answer about its conversations on {node}: the runtime's command {why}; try \
+             again, or install the runtime there again"
+        );
+        refused(Code::FailedPrecondition, "AGENT_REFUSED", &self.id, &why)
+    }
+
+    fn refusal(&self, failure: Failure, words: &str) -> Status {
+        let id = &self.id;
+        let words = one_line(&without_secrets(words, &self.assignment), QUOTE_CHARS_MAX);
+        match failure {
+            Failure::NotFound => {
+                let why = "has no such conversation: `conversation list` shows the ids";
+                refused(Code::NotFound, "CONVERSATION_NOT_FOUND", id, why)
+            }
+            Failure::NotTakenOver => {
+                let why = "still answers in this conversation: take the conversation over first";
+                refused(Code::FailedPrecondition, "NOT_TAKEN_OVER", id, why)
+            }
+            Failure::BadCursor => {
+                let why = "no earlier page has this token: begin without a token";
+                invalid_field("PAGE_TOKEN_INVALID", "page_token", "", why)
+            }
+            Failure::Unsupported => self.unsupported(&format!("cannot do that: {words}")),
+            Failure::NotNow => {
+                let why = format!("takes no request for now: {words}");
+                refused(Code::Unavailable, "AGENT_NOT_NOW", id, &why)
+            }
+            Failure::Refused => {
+                refused(Code::FailedPrecondition, "AGENT_REFUSED", id, &format!("refused: {words}"))
+            }
+        }
+    }
+
+    /// Returns the command of the version that has written the agent's store. This blocks.
+    fn launch_spec(&self) -> Result<LaunchSpec, Status> {
+        let Self { host, id, assignment } = self;
+        let node = host.node();
+        let definition = node.definition(assignment).map_err(|it| self.away(it.why))?;
+        let runtime = &definition.name;
+        let Some(history) = &definition.history else {
+            let why = format!("has the runtime {runtime}, which shows no conversations");
+            return Err(self.unsupported(&why));
+        };
+        let version = host.homes().of(id).version().map(|it| it.to_string());
+        let installed = node.installed(assignment, version.as_deref());
+        let installed = installed.map_err(|it| self.away(it.why))?;
+        let variables = node.variables(id, assignment, home(id).as_ref(), Some(&installed));
+        if !history.is_installed(&variables) {
+            return Err(self.unsupported(&format!(
+                "uses an installation of {runtime} that shows no conversations: install {runtime} \
+                 on {} again, and restart the agent",
+                node.node_name
+            )));
+        }
+        let fill = |text: &String| variables.fill(text).map_err(|why| self.away(why));
+        // Other variables of the agent, such as NODE_OPTIONS, could change the command.
+        let bot_variable = definition.bot.as_ref().map(|it| &it.variable);
+        let stated = assignment.spec.iter().flat_map(|it| it.environment.clone());
+        let mut environment: BTreeMap<String, String> =
+            stated.filter(|(name, _)| name == "TZ" || Some(name) == bot_variable).collect();
+        environment.insert("HOME".into(), home(id));
+        for (name, template) in &history.environment {
+            environment.insert(name.clone(), fill(template)?);
+        }
+        let command = history.command.iter().map(fill).collect::<Result<_, _>>()?;
+        let plan = node.plan(id, assignment).map_err(|it| self.away(it.why))?;
+        Ok(LaunchSpec { command, environment, ..node.rights(id, assignment, &plan.limits) })
+    }
+
+    async fn find_process(&self, pid: u32) -> io::Result<AgentProcess> {
+        let group = self.host.agent_group(class_of(&self.assignment), &self.id);
+        spawn_blocking(move || AgentProcess::find(pid, group)).await?
+    }
+
+    /// Runs the command, and returns its output.
+    async fn run(
+        &self,
+        mut spec: LaunchSpec,
+        agent: AgentProcess,
+        request: &Request,
+    ) -> Result<Vec<u8>, Status> {
+        let class = self.host.class_context(class_of(&self.assignment));
+        let lease = class.guard.current();
+        let lease = lease.ok_or_else(|| self.away("there is no lease for its class here"))?;
+        spec.lease = LeaseCheck { status: class.guard.status_file(), epoch: lease.epoch.0 };
+        let key = StartKey::of_helper(&self.id, &self.assignment).to_string();
+        let started = BesideAgent::start(class.launcher.clone(), key, spec, agent, None).await;
+        let (mut command, mut input) = started.map_err(|error| self.away(error))?;
+        // The exit code tells more about a command that has not read its input.
+        let _ = input.write(&serde_json::to_vec(request).expect("all keys are texts")).await;
+        drop(input);
+        let mut reply = Vec::new();
+        while let Some(output) = command.output().await {
+            // A trace on standard error could quote a guest.
+            let Output::Normal(part) = output else { continue };
+            reply.extend_from_slice(&part);
+            if reply.len() > REPLY_BYTES_MAX {
+                return Err(self.failed(&format!("wrote more than {REPLY_BYTES_MAX} bytes")));
+            }
+        }
+        match command.wait().await.map_err(|error| self.away(error))? {
+            0 => Ok(reply),
+            super::command::KILLED => Err(self.away("it has ended or lacks memory; try again")),
+            code => Err(self.failed(&format!("ended with code {code}"))),
+        }
+    }
+
+    async fn parse(&self, output: Vec<u8>) -> Result<Reply, Status> {
+        let call = self.clone();
+        let parsed = spawn_blocking(move || {
+            let mut reply: Reply = serde_json::from_slice(&output).map_err(|error| {
+                call.failed(&format!("wrote no valid reply (column {})", error.column()))
+            })?;
+            if let Some(failure) = reply.error {
+                return Err(call.refusal(failure, &reply.message));
+            }
+            // A tool can show the agent's variables, which an owner may not read.
+            reply.tool_texts().for_each(|it| *it = without_secrets(it, &call.assignment));
+            Ok(reply)
+        });
+        parsed.await.map_err(|error| self.away(error))?
+    }
+
+    /// Refuses a HOME that an earlier generation has left here, which could show erased words.
+    fn check_home(&self) -> Result<(), Status> {
+        let Self { host, id, assignment } = self;
+        let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
+        if host.homes().is_replacing(id) || assignment.is_moving {
+            Err(self.away("its HOME is being replaced or moved; try again in a moment"))
+        } else if host.homes().home_label(id) == Some(label) {
+            Ok(())
+        } else if assignment.run {
+            Err(self.away("it is starting"))
+        } else {
+            let why = "has not run on its node yet: start it with `agent start`";
+            Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", id, why))
+        }
+    }
+
+    async fn read(&self, mut spec: LaunchSpec, request: &Request) -> Result<Reply, Status> {
+        let class = self.host.class_context(class_of(&self.assignment));
+        let reader = ReaderGroup::reserve(class.clone(), &self.id).await;
+        self.check_home()?;
+        spec.groups = reader.create(&self.assignment).map_err(|error| self.away(error))?;
+        let pid = self.host.observed().of(&self.id).map_or(0, |seen| seen.pid);
+        let agent = AgentProcess::apart(self.find_process(pid).await.ok(), reader.group.clone());
+        self.parse(self.run(spec, agent, request).await?).await
+    }
+
+    async fn change(&self, mut spec: LaunchSpec, request: &Request) -> Result<Reply, Status> {
+        let target = self.host.reach(&self.id).await?;
+        if target.assignment.generation != self.assignment.generation {
+            return Err(self.host.moved(&self.id));
+        }
+        let class = self.host.class_context(class_of(&self.assignment));
+        spec.groups = class.limiter.groups_of(&class.group_name(&self.id), target.pid);
+        let agent = self.find_process(target.pid).await.map_err(|error| self.away(error))?;
+        let output = timeout(CHANGE_TIMEOUT, self.run(spec, agent, request)).await;
+        let reply = self.parse(output.map_err(|_| self.timed_out(CHANGE_TIMEOUT))??).await?;
+        self.await_copy().await?;
+        if matches!(request, Request::Erase { .. }) {
+            // A keeper confirms a round once it has the journal, and applies it before the next.
+            self.await_copy().await?;
+        }
+        Ok(reply)
+    }
+
+    /// Fails unless the loss of this node would keep the change, or the agent has no copy at all.
+    async fn await_copy(&self) -> Result<(), Status> {
+        let outcome = CopyBarrier::new(&self.host, &self.id, &self.assignment).pass().await;
+        let has_copy = follows(&self.assignment) && self.host.homes().demands.has_keepers();
+        if outcome == Outcome::Copied || (outcome == Outcome::Uncopied && !has_copy) {
+            return Ok(());
+        }
+        let node = &self.host.node().node_name;
+        let why = format!("has the change on {node}, but not in its copy yet: repeat the call");
+        Err(refused(Code::Unavailable, "CHANGE_NOT_COPIED", &self.id, &why))
+    }
+
+    fn timed_out(&self, limit: Duration) -> Status {
+        self.failed(&format!("did not end within {} s", limit.as_secs()))
+    }
+}
+
+impl Host {
+    /// Reads or changes the stored conversations of an agent on this node. Only a change wakes it.
+    ///
+    /// # Errors
+    /// If the agent is not here, its runtime has no table `history`, or the command fails.
+    pub async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status> {
+        let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
+        let _permit = CALLS.permit(id)?;
+        let call = Call { host: self.clone(), id: id.clone(), assignment };
+        let planning = call.clone();
+        let spec = spawn_blocking(move || planning.launch_spec()).await;
+        let spec = spec.map_err(|error| call.away(error))??;
+        if !request.only_reads() {
+            return Box::pin(call.change(spec, request)).await;
+        }
+        let reply = timeout(READ_TIMEOUT, Box::pin(call.read(spec, request))).await;
+        reply.map_err(|_| call.timed_out(READ_TIMEOUT))?
+    }
+}

@@ -1,0 +1,100 @@
+//! Limits the commands that read conversations.
+//!
+//! A reader has a control group of its own, so that it neither thaws a sleeper nor counts as the
+//! agent's work. The agent's limits do not cover that group, so this file sets others.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+
+use fleet_process::{Group, limit_network};
+use fleet_proto::{host::Assignment, v1::agent_spec::Network};
+use fleet_types::{AgentId, FleetName, ResourceLimits};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+use crate::agent::{context::ClassContext, start::kill_until_empty};
+
+/// Most readers that run on a node, and most of them for one fleet. Further readers wait.
+const READERS_MAX: usize = 6;
+const FLEET_READERS_MAX: usize = 2;
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+
+static OF_NODE: Semaphore = Semaphore::const_new(READERS_MAX);
+static OF_FLEETS: Mutex<BTreeMap<FleetName, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
+
+type Permits = (OwnedSemaphorePermit, SemaphorePermit<'static>);
+
+async fn permits(fleet: &FleetName) -> Permits {
+    let of_fleet = {
+        let mut all = OF_FLEETS.lock().expect("no holder panics");
+        all.retain(|_, it| Arc::strong_count(it) > 1);
+        let new = || Arc::new(Semaphore::new(FLEET_READERS_MAX));
+        all.entry(fleet.clone()).or_insert_with(new).clone()
+    };
+    let of_fleet = of_fleet.acquire_owned().await.expect("nobody closes the semaphore");
+    (of_fleet, OF_NODE.acquire().await.expect("nobody closes the semaphore"))
+}
+
+/// The control group of one reader. Dropping this value kills the reader and removes the group.
+pub(super) struct ReaderGroup {
+    pub(super) group: Group,
+    class: Arc<ClassContext>,
+    name: String,
+    permits: Option<Permits>,
+}
+
+impl ReaderGroup {
+    /// Waits until a reader of this agent may run.
+    pub(super) async fn reserve(class: Arc<ClassContext>, id: &AgentId) -> Self {
+        let permits = Some(permits(&id.fleet).await);
+        let name = format!("{}.reader-{}", class.group_name(id), rand::random::<u32>());
+        Self { group: class.group.at(&name), class, name, permits }
+    }
+
+    /// Creates the group without a network, and returns its groups of version 1.
+    pub(super) fn create(&self, assignment: &Assignment) -> io::Result<Vec<PathBuf>> {
+        self.group.renew().map_err(io::Error::other)?;
+        let network = assignment.spec.as_ref().map(|it| it.network()).unwrap_or_default();
+        let closed = limit_network(&self.group, &[]);
+        // An agent without limits also runs on a kernel that cannot set any.
+        if !matches!(network, Network::Unspecified | Network::All) {
+            closed?;
+        }
+        let limits = ResourceLimits { memory_bytes: MEMORY_BYTES_MAX, ..ResourceLimits::default() };
+        self.class.limiter.set(&self.name, &limits)
+    }
+}
+
+impl Drop for ReaderGroup {
+    fn drop(&mut self) {
+        let group = self.group.clone();
+        let class = self.class.clone();
+        let name = std::mem::take(&mut self.name);
+        let permits = self.permits.take();
+        tokio::spawn(async move {
+            kill_until_empty(&group).await;
+            // The next daemon removes a group that stays.
+            let _ = group.remove();
+            class.limiter.remove(&name);
+            drop(permits);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_readers_of_one_fleet_hold_up_no_other_fleet() {
+        let take = |fleet: &str| permits(&fleet.parse().unwrap()).now_or_never();
+        let held: Vec<_> = (0..READERS_MAX).filter_map(|_| take("busy")).collect();
+        assert_eq!(held.len(), FLEET_READERS_MAX);
+        assert!(take("other").is_some());
+    }
+}

@@ -1,0 +1,311 @@
+//! `fleet.v1.ConversationService`: checks each request, and passes it to the agent's runtime.
+
+use fleet_definition::{
+    channels::one_line,
+    history::{Reply, Request as Order},
+};
+use fleet_proto::{
+    csv,
+    error::{invalid_field, status},
+    resource,
+    v1::{
+        self, conversation_service_client::ConversationServiceClient as Client,
+        conversation_service_server::ConversationService,
+    },
+};
+use fleet_types::{AgentId, NodeId};
+use futures::FutureExt;
+use tonic::{Code, Request, Response, Status, transport::Channel};
+
+use super::{Agents, Answering, forwarded, hops, repeatable, request_id};
+
+const ID_BYTES_MAX: usize = 512;
+const TOKEN_BYTES_MAX: usize = 1_024;
+/// Longest answer of a person, in characters. Telegram takes 4,096.
+const ANSWER_CHARS_MAX: usize = 4_000;
+const PAGE_SIZE: u32 = 100;
+const CONVERSATIONS_MAX: u32 = 5_000;
+const MESSAGES_MAX: u32 = 1_000;
+/// Largest page of CSV. Clients take 4 MiB by default.
+const CSV_BYTES_MAX: usize = 4_000_000;
+const SENTENCE_CHARS_MAX: usize = 500;
+/// A keeper saves one state of a HOME on each day with a change, and retains this many.
+const DAILY_STATES: u32 = 7;
+/// The channel of the messages that came through the cluster.
+const OWN_CHANNEL: &str = "api:";
+
+type Answer<T> = Result<Response<T>, Status>;
+
+fn parse_id(field: &str, id: &str) -> Result<String, Status> {
+    if id.is_empty() || id.len() > ID_BYTES_MAX || id.contains(char::is_control) {
+        let why = format!("\"{id:.60}\" is no id: copy one from `conversation list`");
+        return Err(invalid_field("INVALID_NAME", field, id, why));
+    }
+    Ok(id.into())
+}
+
+fn parse_guest(guest: &str) -> Result<String, Status> {
+    let is_channel = |name: &str| {
+        !name.is_empty() && name.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-' | '_'))
+    };
+    match parse_id("guest", guest)?.split_once(':') {
+        Some((channel, id)) if is_channel(channel) && !id.is_empty() && id.trim() == id => {
+            Ok(guest.into())
+        }
+        _ => {
+            let why = format!("{guest:?} is no guest: write CHANNEL:ID, like telegram:4711");
+            Err(invalid_field("INVALID_NAME", "guest", guest, why))
+        }
+    }
+}
+
+fn parse_filter(guest: &str) -> Result<String, Status> {
+    if guest.is_empty() { Ok(String::new()) } else { parse_guest(guest) }
+}
+
+fn parse_token(token: &str) -> Result<String, Status> {
+    if token.len() > TOKEN_BYTES_MAX {
+        let why = "no earlier page has this token: begin without a token";
+        return Err(invalid_field("PAGE_TOKEN_INVALID", "page_token", token, why));
+    }
+    Ok(token.into())
+}
+
+fn parse_answer(text: &str) -> Result<String, Status> {
+    let length = text.chars().count();
+    if length > ANSWER_CHARS_MAX {
+        let why = format!("{length} characters are too many; {ANSWER_CHARS_MAX} are allowed");
+        return Err(invalid_field("TOO_LONG", "text", "", why));
+    }
+    if text.trim().is_empty() {
+        return Err(invalid_field("MESSAGE_EMPTY", "text", "", "is empty: write an answer"));
+    }
+    Ok(text.into())
+}
+
+fn page_size(stated: u32, max: u32) -> u32 {
+    if stated == 0 { PAGE_SIZE } else { stated.min(max) }
+}
+
+fn converted<T: Into<U>, U>(all: Vec<T>) -> Vec<U> {
+    all.into_iter().map(Into::into).collect()
+}
+
+fn empty<T: Default>(_: Reply) -> Result<T, Status> {
+    Ok(T::default())
+}
+
+fn export_page(
+    asked: &v1::ExportConversationsRequest,
+    reply: Reply,
+) -> Result<v1::ExportConversationsResponse, Status> {
+    let mut transcripts = converted(reply.transcripts);
+    let mut csv = String::new();
+    if asked.as_csv {
+        let why = "the runtime's page is too large for CSV: export as JSON";
+        let rows = csv::transcripts(&std::mem::take(&mut transcripts), CSV_BYTES_MAX);
+        csv = rows.ok_or_else(|| status(Code::ResourceExhausted, "LIMIT_REACHED", why, &[]))?;
+        if asked.page_token.is_empty() {
+            csv.insert_str(0, csv::TRANSCRIPTS_HEADER);
+        }
+    }
+    Ok(v1::ExportConversationsResponse { transcripts, csv, next_page_token: reply.next })
+}
+
+/// Adds the places outside the HOME that an erasure does not reach.
+fn add_remains(erased: &mut v1::EraseGuestResponse, backup_days: u32) {
+    erased.earlier_state_days = DAILY_STATES;
+    erased.backup_days = backup_days;
+    erased.remains.extend([
+        format!(
+            "Earlier states of the bot's files hold the text until the bot has been used on \
+             {DAILY_STATES} more days. A state from before an upgrade of the runtime stays for five \
+             upgrades, and a node that is down keeps its files."
+        ),
+        match backup_days {
+            0 => "Backups are off. Any earlier backup holds the text until it is deleted.".into(),
+            days => format!("Backups hold the text for up to {days} days, if backups go on."),
+        },
+        "The bot's log may name the guest. The chat service and the model's provider keep their \
+         own records."
+            .into(),
+    ]);
+}
+
+impl Agents {
+    /// Gives `order` to the runtime and converts its reply, or forwards `request` to the agent's node.
+    pub(super) async fn ask_history<Q, R, F>(
+        &self,
+        name: &str,
+        request: &Request<Q>,
+        order: Order,
+        convert: impl Fn(Reply) -> Result<R, Status> + Send + Sync,
+        forward: impl Fn(Channel, Request<Q>) -> F + Send + Sync,
+    ) -> Answer<R>
+    where
+        Q: Clone + Send + Sync,
+        R: Send,
+        F: Future<Output = Answer<R>> + Send,
+    {
+        let order = &order;
+        let convert = &convert;
+        let forward = &forward;
+        let ask = |id: AgentId, answering: Answering| {
+            let answer = async move {
+                let Answering::There(_, place) = answering else {
+                    return convert(self.host.ask_history(&id, order).await?).map(Response::new);
+                };
+                let link = self.routes.link(NodeId(place.node_id), &place.api_address)?;
+                forward(link, forwarded(request.get_ref().clone())).await.map_err(repeatable)
+            };
+            answer.boxed()
+        };
+        self.reach(name, request.metadata(), ask).await
+    }
+}
+
+#[tonic::async_trait]
+impl ConversationService for Agents {
+    async fn list_conversations(
+        &self,
+        request: Request<v1::ListConversationsRequest>,
+    ) -> Answer<v1::ListConversationsResponse> {
+        let asked = request.get_ref();
+        let order = Order::List {
+            guest: parse_filter(&asked.guest)?,
+            limit: page_size(asked.page_size, CONVERSATIONS_MAX),
+            cursor: parse_token(&asked.page_token)?,
+        };
+        let convert = |reply: Reply| {
+            Ok(v1::ListConversationsResponse {
+                conversations: converted(reply.conversations),
+                next_page_token: reply.next,
+                total_size: reply.total,
+                blocked_guests: reply.blocked,
+            })
+        };
+        let forward = |link, it| async { Client::new(link).list_conversations(it).await };
+        self.ask_history(&asked.name, &request, order, convert, forward).await
+    }
+
+    async fn get_conversation(
+        &self,
+        request: Request<v1::GetConversationRequest>,
+    ) -> Answer<v1::GetConversationResponse> {
+        let asked = request.get_ref();
+        let order = Order::Read {
+            conversation: parse_id("conversation", &asked.conversation)?,
+            limit: page_size(asked.page_size, MESSAGES_MAX),
+            cursor: parse_token(&asked.page_token)?,
+        };
+        let convert = |reply: Reply| {
+            Ok(v1::GetConversationResponse {
+                conversation: Some(reply.conversation.into()),
+                messages: converted(reply.messages),
+                next_page_token: reply.next,
+            })
+        };
+        let forward = |link, it| async { Client::new(link).get_conversation(it).await };
+        self.ask_history(&asked.name, &request, order, convert, forward).await
+    }
+
+    async fn export_conversations(
+        &self,
+        request: Request<v1::ExportConversationsRequest>,
+    ) -> Answer<v1::ExportConversationsResponse> {
+        let asked = request.get_ref();
+        let order = Order::Export {
+            guest: parse_filter(&asked.guest)?,
+            cursor: parse_token(&asked.page_token)?,
+        };
+        let convert = |reply| export_page(asked, reply);
+        let forward = |link, it| async { Client::new(link).export_conversations(it).await };
+        self.ask_history(&asked.name, &request, order, convert, forward).await
+    }
+
+    async fn take_over_conversation(
+        &self,
+        request: Request<v1::TakeOverConversationRequest>,
+    ) -> Answer<v1::TakeOverConversationResponse> {
+        let asked = request.get_ref();
+        let order =
+            Order::TakeOver { conversation: parse_id("conversation", &asked.conversation)? };
+        let forward = |link, it| async { Client::new(link).take_over_conversation(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn answer_conversation(
+        &self,
+        request: Request<v1::AnswerConversationRequest>,
+    ) -> Answer<v1::AnswerConversationResponse> {
+        let asked = request.get_ref();
+        let order = Order::Answer {
+            conversation: parse_id("conversation", &asked.conversation)?,
+            text: parse_answer(&asked.text)?,
+            request_id: request_id(asked.request_id.clone())?,
+        };
+        let forward = |link, it| async { Client::new(link).answer_conversation(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn hand_back_conversation(
+        &self,
+        request: Request<v1::HandBackConversationRequest>,
+    ) -> Answer<v1::HandBackConversationResponse> {
+        let asked = request.get_ref();
+        let order =
+            Order::HandBack { conversation: parse_id("conversation", &asked.conversation)? };
+        let forward = |link, it| async { Client::new(link).hand_back_conversation(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn block_guest(
+        &self,
+        request: Request<v1::BlockGuestRequest>,
+    ) -> Answer<v1::BlockGuestResponse> {
+        let asked = request.get_ref();
+        if asked.guest.starts_with(OWN_CHANNEL) {
+            let why = "this guest writes through the cluster: revoke the grant instead";
+            return Err(invalid_field("INVALID_NAME", "guest", &asked.guest, why));
+        }
+        let order = Order::Block { guest: parse_guest(&asked.guest)? };
+        let forward = |link, it| async { Client::new(link).block_guest(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn unblock_guest(
+        &self,
+        request: Request<v1::UnblockGuestRequest>,
+    ) -> Answer<v1::UnblockGuestResponse> {
+        let asked = request.get_ref();
+        let order = Order::Unblock { guest: parse_guest(&asked.guest)? };
+        let forward = |link, it| async { Client::new(link).unblock_guest(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn erase_guest(
+        &self,
+        request: Request<v1::EraseGuestRequest>,
+    ) -> Answer<v1::EraseGuestResponse> {
+        let asked = request.get_ref();
+        let order = Order::Erase { guest: parse_guest(&asked.guest)? };
+        // The node that the caller has reached adds the sentences about the cluster.
+        let place = match hops(request.metadata().as_ref()) {
+            0 => Some(self.routes.find(&resource::parse_agent("name", &asked.name)?).await?),
+            _ => None,
+        };
+        let convert = |reply: Reply| {
+            Ok(v1::EraseGuestResponse {
+                conversation_count: reply.erased,
+                remains: reply.remains.iter().map(|it| one_line(it, SENTENCE_CHARS_MAX)).collect(),
+                ..Default::default()
+            })
+        };
+        let forward = |link, it| async { Client::new(link).erase_guest(it).await };
+        let mut erased = self.ask_history(&asked.name, &request, order, convert, forward).await?;
+        if let Some(place) = place {
+            add_remains(erased.get_mut(), place.backup_days);
+        }
+        Ok(erased)
+    }
+}
