@@ -67,7 +67,7 @@ pub enum Format {
     Json,
     /// The same answer as YAML
     Yaml,
-    /// Lines for a spreadsheet; only `usage` has them
+    /// Lines for a spreadsheet; only `usage` and `conversation export` have them
     Csv,
 }
 

@@ -42,7 +42,6 @@ mod mock;
 mod output;
 #[cfg_attr(not(feature = "server"), path = "own_node/without_server.rs")]
 mod own_node;
-mod watch;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -109,11 +108,13 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Audit(_)
             | Command::Usage(_)
             | Command::Notify(_)
+            | Command::Domain(_)
             | Command::Node(_)
             | Command::Port(_)
             | Command::Fleet(_)
             | Command::Secret(_)
             | Command::Agent(_)
+            | Command::Conversation(_)
             | Command::Task(_)
             | Command::Schedule(_)
             | Command::Change(_)
@@ -143,6 +144,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Top => commands::top::run(&args.global).await,
         Command::Web(web) => commands::web::run(&args.global, web).await,
         Command::Mcp => commands::mcp::run(&args.global).await,
+        Command::Domain(command) => commands::domain::run(&args.global, command).await,
         Command::Notify(command) => commands::notify::run(&args.global, command).await,
         Command::Token(command) => commands::token::run(&args.global, command).await,
         Command::Access(command) => commands::access::run(&args.global, command).await,
@@ -153,6 +155,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => commands::fleet::run(&args.global, command).await,
         Command::Secret(command) => commands::secret::run(&args.global, command).await,
         Command::Agent(command) => Box::pin(commands::agent::run(&args.global, command)).await,
+        Command::Conversation(it) => Box::pin(commands::conversation::run(&args.global, it)).await,
         Command::Task(command) => Box::pin(commands::task::run(&args.global, command)).await,
         Command::Schedule(command) => {
             Box::pin(commands::schedule::run(&args.global, command)).await

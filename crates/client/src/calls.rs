@@ -5,7 +5,7 @@ use tonic::{Code, Response, Status};
 use crate::{Client, Link};
 
 /// Beginnings of the names of the methods that only read.
-const READING: [&str; 6] = ["get_", "list_", "explain_", "plan_", "watch_", "tail_"];
+const READING: [&str; 7] = ["get_", "list_", "explain_", "plan_", "watch_", "tail_", "export_"];
 
 /// Makes a call. The error of a call that changes something says if its outcome is unknown.
 pub async fn call_method<T, F>(

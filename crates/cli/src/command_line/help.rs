@@ -14,11 +14,11 @@ type Group = (&'static str, &'static str);
 fn command_groups(path: &str) -> &'static [Group] {
     match path {
         "" => &[
-            ("Daily work", "status agent task schedule fleet secret"),
+            ("Daily work", "status agent conversation task schedule fleet secret"),
             ("Manifests and changes", "plan apply change export delete"),
             ("Monitoring", "top web events usage audit notify"),
             ("Nodes and placement", "node placement rebalance failover port"),
-            ("Access", "access context mcp"),
+            ("Access", "access domain context mcp"),
             ("Setup of machines", "setup init token join doctor set-address run compatibility"),
             ("Backup and recovery", "backup recover restore"),
             ("This program", "version completion"),
@@ -27,8 +27,18 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Inspect", "list get logs events explain"),
             ("Use", "send exec connect tools login admit"),
             ("Run", "start stop restart move"),
-            ("Define", "create update import delete"),
+            ("Define", "create update edit-bot import delete"),
             ("Stored data", "home reset-config"),
+        ],
+        "conversation" => &[
+            ("Read", "list read export activity"),
+            ("Answer in person", "take-over answer hand-back"),
+            ("Guests", "block unblock erase"),
+        ],
+        "fleet" => &[
+            ("Inspect", "list get summary"),
+            ("Run", "restart suspend resume"),
+            ("Define", "create copy update delete"),
         ],
         "node" => &[
             ("Inspect", "list get plan-loss wait-ready"),
@@ -49,20 +59,20 @@ const CREDENTIALS: Group = ("Credentials", "password-file ssh-key ssh-known-host
 
 /// Groups of the options that define agents and fleets. Each command has only some of the options.
 const DEFINITION: &[Group] = &[
-    ("Configuration", "config config-file version"),
+    ("Configuration", "config config-file version setup setup-timeout"),
     ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
-    ("Guests of a bot", "audience allow guest-messages-per-day remove-allow"),
+    ("Guests of a bot", "audience allow guest-messages-per-day forget-after remove-allow"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route remove-route"),
     (
         "Budgets and prices",
         "tokens-per-day tokens-per-month cost-per-day cost-per-month calls-per-minute price \
-         remove-price",
+         remove-price currency contact",
     ),
     (
         "Network and callers",
-        "network ports open-port public-path stored-path caller remove-open-port \
-         remove-public-path remove-stored-path remove-caller",
+        "network allow-host ports open-port public-path stored-path caller remove-host \
+         remove-open-port remove-public-path remove-stored-path remove-caller",
     ),
     ("Placement", "node-label distinct-nodes spread-by min-version priority remove-node-label"),
     ("Reservations", "request-memory request-resting-memory request-cpus idle allow-overcommit"),
@@ -70,7 +80,7 @@ const DEFINITION: &[Group] = &[
     (
         "Bounds, for admins",
         "max-agents max-memory max-cpus max-disk max-priority max-network max-waiting-tasks \
-         remove-bounds",
+         max-hosts remove-bounds",
     ),
     ("Failover", "class home home-copy-age chat-repeats"),
     ("Rollout", "dry-run at-once trial no-wait timeout"),
@@ -82,6 +92,7 @@ fn option_groups(path: &str) -> &'static [Group] {
         "agent create" | "agent update" | "agent import" | "fleet create" | "fleet update" => {
             DEFINITION
         }
+        "access grant" => &[("Way to log in", "token page once email group save")],
         "task submit" => &[
             ("Files", "file clean-workspace keep-result save overwrite print"),
             ("Order and batches", "priority after even-if-failed each at-once"),
@@ -91,6 +102,7 @@ fn option_groups(path: &str) -> &'static [Group] {
         "schedule create" => {
             &[("Times", "cron zone catch-up allow-overlap"), ("Limits", "attempts attempt-timeout")]
         }
+        "agent edit-bot" => &[("Channel", "channel credential invite uninvite"), WAITING],
         "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]

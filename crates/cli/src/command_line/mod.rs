@@ -19,6 +19,8 @@ use crate::{
         backup::Backup,
         change::Change,
         compatibility::Compatibility,
+        conversation::Conversation,
+        domain::Domain,
         events::Events,
         failover::Failover,
         fleet::Fleet,
@@ -73,9 +75,13 @@ impl Args {
         let args: Self =
             Self::read_from(std::env::args_os().collect()).unwrap_or_else(|refusal| refusal.exit());
         if args.global.output == crate::args::Format::Csv
-            && !matches!(args.command, Command::Usage(_))
+            && !matches!(
+                args.command,
+                Command::Usage(_) | Command::Conversation(Conversation::Export(_))
+            )
         {
-            let why: &str = "only `usage` writes `-o csv`: use table, wide, json or yaml\n";
+            let why: &str =
+                "only `usage` and `conversation export` write `-o csv`: use table, json or yaml\n";
             clap::Error::raw(ErrorKind::InvalidValue, why).exit();
         }
         args
@@ -151,6 +157,9 @@ pub enum Command {
     /// Manage notifiers, which tell you of problems by chat or webhook
     #[command(subcommand, aliases = ["notifier", "notifiers"])]
     Notify(Notify),
+    /// Serve page, webhooks and API at one name, with HTTPS and a login
+    #[command(subcommand)]
+    Domain(Domain),
     /// Manage join tokens, which admit new machines
     #[command(subcommand, alias = "tokens")]
     Token(Token),
@@ -188,6 +197,9 @@ pub enum Command {
     /// Give agents tasks, which the cluster keeps until they have a result
     #[command(subcommand, alias = "tasks")]
     Task(Task),
+    /// Read the conversations of a bot, take one over, and block or erase a guest
+    #[command(subcommand, alias = "conversations")]
+    Conversation(Conversation),
     /// Manage schedules, which submit tasks at the times of cron lines
     #[command(subcommand, aliases = ["schedules", "cron"])]
     Schedule(Schedule),

@@ -4,15 +4,19 @@
 
 pub mod access;
 pub mod agent;
+mod allowed_hosts;
 pub mod audit;
 pub mod backup;
 pub mod bounds;
 pub mod budgets;
 pub mod change;
 pub mod compatibility;
+pub mod conversation;
+pub mod domain;
 pub mod events;
 pub mod failover;
 pub mod fleet;
+mod hosting;
 pub mod idle;
 #[cfg(feature = "server")]
 pub mod machine;
@@ -32,7 +36,6 @@ pub mod schedule;
 pub mod secret;
 mod secret_import;
 mod secret_value;
-mod silence;
 pub mod status;
 pub mod task;
 pub mod token;

@@ -1,0 +1,74 @@
+//! The command of the table `history` is confined, wakes no sleeper, and reads a stopped agent.
+
+use std::fs;
+
+use cluster_tests::{CALM, Cluster, until};
+
+/// The reply is a file in HOME, with `UID` replaced. The agent counts while it is awake.
+const RUNTIME: &str = r#"
+name = "talker"
+description = "Stores conversations"
+ports = 1
+probe.kind = "none"
+command = ["/bin/sh", "-c", "while echo >>beats; do sleep 0.1; done"]
+[history]
+command = ["/bin/sh", "-c", "/bin/sed s/UID/$(/usr/bin/id -u)/ reply"]
+"#;
+
+const REPLY: &str = r#"{
+  "conversations": [{"id": "uid-UID", "guest_name": "A\nB\u202e", "preview": "\u001b[2J"}],
+  "messages": [{
+    "author": "guest", "text": "hi\n- owner\u001b[2J", "at_ms": 18446744073709551615,
+    "tool_calls": [{"name": "exec", "result": "API_KEY=hidden-value"}]
+  }]
+}"#;
+
+#[test]
+fn reading_wakes_no_agent_and_a_guests_text_stays_text() {
+    let cluster = Cluster::hosts(1).timers("idle_after_ms = 1000");
+    let runtimes = cluster.shared().join("runtimes");
+    fs::create_dir(&runtimes).unwrap();
+    fs::write(runtimes.join("talker.toml"), RUNTIME).unwrap();
+    cluster.configure(1, &format!("runtime_dirs = [{runtimes:?}]\nswap = 'off'\n"));
+    let cluster = cluster.form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    let options = ["--runtime=talker", "--idle=sleep", "--env=API_KEY=hidden-value"];
+    cluster.ok(&[&["agent", "create", "f/a"][..], &options].concat());
+    let home = cluster.folder(1, "fleets").join("f/a");
+    fs::write(home.join("reply"), REPLY).unwrap();
+    let group = cluster.agent_group(1, "f.a");
+    let await_sleep = || {
+        let events = || fs::read_to_string(group.join("cgroup.events")).unwrap();
+        let sleeps = || cluster.agent("f/a")["load"]["rest"] == "REST_ASLEEP";
+        until(30, "the sleep", || (sleeps() && events().contains("frozen 1")).then_some(()));
+        fs::read(home.join("beats")).unwrap().len()
+    };
+    let beats = await_sleep();
+
+    let list = cluster.ok(&["conversation", "list", "f/a"]);
+    assert!(list.contains(&format!("uid-{} ", cluster.agent("f/a")["uid"])), "{list}");
+    assert!(list.lines().count() == 2 && !list.contains(['\u{1b}', '\u{202e}']), "{list}");
+    let read = cluster.ok(&["conversation", "read", "f/a", "c"]);
+    assert!(read.contains("\n  | - owner\\u001b[2J") && read.contains("API_KEY=***"), "{read}");
+    cluster.ok(&["conversation", "activity", "f/a"]);
+    assert_eq!(await_sleep(), beats, "a read has woken the agent");
+    cluster.ok(&["conversation", "take-over", "f/a", "c"]);
+    until(30, "a wake for the change", || (await_sleep() > beats).then_some(()));
+
+    cluster.ok(&["agent", "stop", "f/a"]);
+    assert_eq!(cluster.ok(&["conversation", "list", "f/a"]), list);
+    assert!(cluster.cli(&["conversation", "block", "f/a", "a:1"]).err.contains("is stopped"));
+    for (reply, words) in [
+        (r#"{"total": "private"}"#, "no valid reply"),
+        (r#"{"error": "not_found"}"#, "no such conversation"),
+        (&" ".repeat(4 << 20), "wrote more than"),
+    ] {
+        fs::write(home.join("reply"), reply).unwrap();
+        let said = cluster.cli(&["conversation", "read", "f/a", "c"]);
+        assert!(said.err.contains(words) && !said.err.contains("private"), "{said:?}");
+    }
+    until(20, "the end of the readers", || {
+        let mut groups = fs::read_dir(group.parent()?).unwrap().flatten();
+        groups.all(|it| !it.file_name().to_string_lossy().contains("reader")).then_some(())
+    });
+}
