@@ -1,6 +1,11 @@
 //! A real nanobot, from the installation that `scripts/test` makes in `FLEET_RUNTIMES`.
 
-use std::{env, path::Path, process::Command};
+use std::{
+    env,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
+};
 
 use anyhow::Result;
 use cluster_tests::{
@@ -10,11 +15,19 @@ use cluster_tests::{
 };
 use serde_json::json;
 
+/// The guest of the second bot, and the id of the guest's conversation.
+const GUEST: &str = "telegram:2";
+
+fn message(number: u32) -> serde_json::Value {
+    let text = format!("Q{number} C2 recall marzipan");
+    json!({"channel": "polling1", "customer": 2, "number": number, "text": text})
+}
+
 #[test]
 fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let mut bots = Nanobots::start()?;
     let name = agent(0);
-    bots.grow(1)?;
+    bots.grow_on_first_node(1)?;
     bots.ask(&[0])?;
     assert_eq!(bots.cluster.ok(&["agent", "send", &name, "Q70 C1"]).trim(), "A70");
     let task = bots.cluster.ok(&["task", "submit", &name, "--wait", "Q71 C1 recall"]);
@@ -38,11 +51,16 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     let refused = bots.cluster.cli(&create);
     assert!(refused.code != 0 && refused.err.contains("tools.deny"), "{refused:?}");
 
+    admit_a_stranger(&mut bots)?;
+    bots.cluster.ok(&["conversation", "take-over", &agent(1), GUEST]);
+
     // Telegram forgets the message while the model still thinks.
     bots.order(&json!({"thinkingMs": 600_000}))?;
     let number = bots.send(0)?;
     bots.await_report(|it| it["kind"] == "acknowledged" && it["number"] == number)?;
-    bots.kill(bots.node_of(0));
+    let lost = bots.node_of(0);
+    assert_eq!(bots.node_of(1), lost);
+    bots.kill(lost);
     bots.order(&json!({"thinkingMs": 0}))?;
     bots.await_answers()?;
     let recalled = bots.cluster.ok(&["agent", "send", &name, "Q72 C1 recall"]);
@@ -52,7 +70,7 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
         bots.cluster.ok(&find).is_empty().then_some(())
     });
 
-    admit_a_stranger(&mut bots)?;
+    answer_and_erase(&mut bots, lost)?;
 
     bots.order(&json!({"revoke": "polling0"}))?;
     let status = until(90, "the failing channel", || {
@@ -69,11 +87,11 @@ fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
     assert_eq!(bots.cluster.cli_with(&["secret", "set", &name], "1000:polling1").code, 0);
     let create = ["agent", "create", &name, "--runtime=nanobot", "--model=main/judge"];
     let channel = "--channel=telegram,token=polling1,me=4711,server=http://10.87.0.254:8087";
-    bots.cluster.ok(&[&create[..], &["--audience=invited", channel]].concat());
-    let message = |number: u32| {
-        let text = format!("Q{number} C2 recall");
-        json!({"channel": "polling1", "customer": 2, "number": number, "text": text})
-    };
+    let tell_others = |verb| ["n2", "n3"].map(|node| bots.cluster.ok(&["node", verb, node]));
+    tell_others("cordon");
+    let options = ["--audience=invited", channel, "--forget-after=30d", "--allow-overcommit"];
+    bots.cluster.ok(&[&create[..], &options].concat());
+    tell_others("uncordon");
     bots.order(&message(80))?;
     until(60, "the waiting stranger", || {
         bots.cluster.ok(&["agent", "admit", &name]).contains("Ada").then_some(())
@@ -82,6 +100,60 @@ fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
     bots.order(&message(81))?;
     let (_, first) = bots.await_report(|it| it["kind"] == "text" && it["channel"] == "polling1")?;
     assert_eq!(first["text"], "A81 R81");
+    Ok(())
+}
+
+/// Goes on with a takeover from before the loss of the node `lost`, and then erases the guest.
+fn answer_and_erase(bots: &mut Nanobots, lost: u32) -> Result<()> {
+    let name = agent(1);
+    bots.order(&message(82))?;
+    until(120, "the stored message", || {
+        bots.cluster.cli(&["conversation", "read", &name, GUEST]).out.contains("Q82").then_some(())
+    });
+    let change = |args: &[&str]| {
+        // The lost node may still be the keeper.
+        let args = [&["conversation", "--connect-timeout=120"], args].concat();
+        bots.cluster.ok(&args)
+    };
+    change(&["answer", &name, GUEST, "This is Maria"]);
+    // A failover may repeat the last answer.
+    let is_new = |it: &serde_json::Value| it["channel"] == "polling1" && it["text"] != "A81 R81";
+    let (_, next) = bots.await_report(|it| it["kind"] == "text" && is_new(it))?;
+    assert_eq!(next["text"], "This is Maria");
+    let activity = bots.cluster.json(&["conversation", "activity", &name]);
+    assert!(activity["accounts"]["telegram"].is_string(), "{activity}");
+
+    let holders = || {
+        let nodes = (1..=3).filter(|it| *it != lost).map(|it| bots.cluster.folder(it, "fleets"));
+        let places = nodes.flat_map(|it| [it.join(&name), it.join(format!(".homes/{name}/copy"))]);
+        let search =
+            |it: &PathBuf| Command::new("grep").args(["-rqs", "marzipan"]).arg(it).status();
+        places.filter(|it| search(it).is_ok_and(|it| it.success())).count()
+    };
+    until(60, "the words in HOME and its copy", || (holders() == 2).then_some(()));
+    let said = change(&["erase", &name, GUEST, "--yes"]);
+    assert!(holders() == 0 && said.contains("7 more days"), "{said}");
+    Ok(())
+}
+
+#[test]
+fn slow_a_list_of_5000_conversations_opens_in_a_second() -> Result<()> {
+    let bots = Nanobots::start()?;
+    let name = agent(0);
+    bots.grow(1)?;
+    let crowd = cluster_tests::read_checkout("cluster-tests/agents/nanobot_crowd.py");
+    bots.cluster.ok(&["agent", "exec", "-n", &name, "--", "python3", "-c", &crowd]);
+    let time = |args: &[&str], lines: usize| {
+        let began = Instant::now();
+        let said = bots.cluster.ok(&[&["conversation"], args, &[&name]].concat());
+        assert_eq!(said.lines().count(), lines + 1, "{args:?}");
+        println!("{args:?}: {:?}", began.elapsed());
+        began.elapsed().as_millis()
+    };
+    assert!((0..3).map(|_| time(&["list"], 100)).min() < Some(1_000));
+    time(&["list", "--limit=5000"], 5_000);
+    time(&["activity"], 3);
+    time(&["export", "-o", "csv"], 50_000);
     Ok(())
 }
 

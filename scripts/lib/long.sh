@@ -39,12 +39,18 @@ tests_part balance '^(long::)?balance::'
 tests_part upgrades '^long::(upgrade|stolen)::|^bills::.*upgrade' second-release third-release
 tests_part backups '^long::backups::' backup-servers openclaw
 tests_part backup-faults '^long::backup_faults::' backup-servers
+tests_part conversations '^nanobot::slow_' nanobot
 tests_part gateway-benchmarks '^long::benchmarks::(starts|moves|density|nanobots)$' openclaw nanobot
 tests_part benchmarks '^long::benchmarks::' etcd
 tests_part gateways '^long::(hosting|moving_in|resting_gateways)::|^page::.*gateway' openclaw browser
 tests_part page '^(long::)?(page|overview)::|chromium' browser monitors
+tests_part phone '^phone::' openclaw nanobot browser
+tests_part sleeping-bot '^long::sleeping_bot::' openclaw
+tests_part domain '^long::domain::' browser
 tests_part models '^(long::models|model_libraries)::' openclaw model-tools
 tests_part first-bot '^first_bot::' nanobot llama.cpp smollm2
+tests_part own-programs '^long::own_programs::' llama.cpp smollm2
+tests_part allowed-hosts '^long::allowed_hosts::' openclaw runtimes
 tests_part parity '^long::parity::' openclaw runtimes
 tests_part programs '^(long::programs|long::attachments|task_commands)::' openclaw runtimes
 tests_part clients '^clients::' nanobot
@@ -54,6 +60,7 @@ tests_part clusters .
 part openclaw test_openclaw
 part openclaw-outages scripts/lib/openclaw/play outages
 part openclaw-guests scripts/lib/openclaw/play guests
+part openclaw-conversations scripts/lib/openclaw/play conversations
 part openclaw-features test_openclaw_features
 part whatsapp-cuts scripts/lib/openclaw/play whatsapp-cuts 100
 

@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+import owners
 from gateway import Gateway, expect
 
 PERSONA: str = "You serve the guests of a café."
@@ -19,7 +20,7 @@ class Visit:
         self.gateway: Gateway = gateway
         self.expected: dict[str, list[str]] = gateway.services()["chats"]
 
-    def start(self, audience: str, admitted: list[str], allow: list[str]) -> None:
+    def start(self, audience: str, admitted: list[str], allow: list[str], **more: int) -> None:
         bot = {
             "audience": audience,
             "apology": APOLOGY,
@@ -27,7 +28,7 @@ class Visit:
             "guest_messages_per_day": LIMIT,
             "me": {"telegram": [str(OWNER)]},
         }
-        self.gateway.variables["GATEWAY_BOT"] = json.dumps(bot)
+        self.gateway.variables["GATEWAY_BOT"] = json.dumps(bot | more)
         self.gateway.start(
             telegram={
                 "token": self.gateway.telegram()["token"],
@@ -89,6 +90,16 @@ def try_texts(visit: Visit) -> None:
         visit.ask(guest, wish, APOLOGY)
 
 
+def try_share(visit: Visit) -> None:
+    visit.gateway.services(tiny_share=True)
+    visit.ask(55, "Q55", "A55")
+    visit.ask(55, "Q56", APOLOGY)
+    visit.gateway.services(customer=55, text="Q57")
+    visit.settle()
+    visit.gateway.services(tiny_share=False)
+    visit.ask(55, "Q58", "A58")
+
+
 def try_admission(visit: Visit) -> None:
     gateway = visit.gateway
     gateway.services(customer=60, text="/start")
@@ -101,6 +112,25 @@ def try_admission(visit: Visit) -> None:
     expect("write_file" in found, "the opened file tools")
     found = visit.ask(60, "Q61 call read_file on ../memory/MEMORY.md", "A61")
     expect("SECRET" not in found, "that file tools stay in their folder")
+
+
+def try_owner(visit: Visit) -> None:
+    """Goes on with the takeover and the block that the previous process has stored."""
+    gateway = visit.gateway
+    gateway.services(customer=11, text="Q89 unwelcome")
+    # These messages are beyond the guest's limit.
+    for text in ("Q82", "Q83"):
+        gateway.services(customer=owners.GUEST, text=text)
+    visit.settle()
+    expect(not owners.files_with(gateway, "unwelcome"), "no word of a blocked guest")
+    owners.answer_and_hand_back(gateway, "A80 by Maria")
+    visit.read(owners.GUEST, "A80 by Maria")
+    found = visit.ask(owners.GUEST, "Q84", "A84")
+    expect("Q83" in found and "by Maria" in found, "that the model reads the takeover")
+    visit.settle()
+    owners.erase(gateway)
+    owners.order(gateway, "unblock", guest="telegram:11")
+    visit.ask(11, "Q85", "A85")
 
 
 def guests(gateway: Gateway) -> None:
@@ -117,13 +147,21 @@ def guests(gateway: Gateway) -> None:
         visit.settle()
         visit.start("everyone", ["*"], [])
         try_tools(visit)
+        owners.try_reading(gateway)
         try_texts(visit)
+        try_share(visit)
         visit.ask(12, "Q50", APOLOGY)
+        owners.take_over_during_a_turn(gateway)
+        owners.order(gateway, "block", guest="telegram:11")
         visit.settle()
 
-        visit.start("invited", [str(OWNER), "12"], ["files"])
+        owners.backdate(gateway, "telegram:-5:21")
+        invited = [str(it) for it in (OWNER, 11, 12, owners.GUEST)]
+        visit.start("invited", invited, ["files"], forget_after_s=3600)
+        gateway.until("no expired words", lambda: not owners.files_with(gateway, "Q21 recall"))
         gateway.services(customer=12, text="Q51")
         try_admission(visit)
+        try_owner(visit)
         for number in range(70, 71 + LIMIT):
             visit.ask(OWNER, f"Q{number}", f"A{number}")
         expect(not {"Q50", "Q51"} & set(gateway.services()["turns"]), "no turn beyond the limit")

@@ -3,13 +3,18 @@
 import functools
 import json
 import time
+from collections import Counter
 from typing import Any
 
+import fleet_inbox
 import fleet_persons
+import fleet_share
 from fleet_bot import BOT, person_of
+from fleet_controls import controls
 from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_questions import Inbox
+from fleet_sessions import guest_id
 from fleet_store import Store, fingerprint
 
 CHANNEL: str = "nanobot.channels.base:BaseChannel"
@@ -22,7 +27,7 @@ def today() -> str:
 
 
 class Counts:
-    """The accepted messages of each guest on one day of UTC."""
+    """The accepted messages and the tokens of each guest on one day of UTC."""
 
     def __init__(self, store: Store) -> None:
         self.store: Store = store
@@ -30,36 +35,56 @@ class Counts:
         self.messages: dict[str, int] = {}
         # The guests who have read the apology, with the limit at that time.
         self.told: dict[str, int] = {}
+        self.tokens: dict[str, Counter[str]] = {}
+        self.guests_of_sessions: dict[str, str] = {}
         path = store.folder / "guests.json"
         with store.dropping_if_damaged(path):
             stored = json.loads(path.read_text())
             self.messages = {guest: int(it) for guest, it in stored["messages"].items()}
             self.told = dict(stored["told"])
             self.day = stored["day"]
+            self.tokens = {guest: Counter(it) for guest, it in stored.get("tokens", {}).items()}
+
+    def has_room(self, guest: str) -> bool:
+        has_messages = self.messages.get(guest, 0) < BOT.guest_messages_per_day
+        return has_messages and not fleet_share.is_spent(self.tokens.get(guest, {}))
 
     def is_silenced(self, guest: str) -> bool:
-        return self.day == today() and self.told.get(guest) == BOT.guest_messages_per_day
+        is_told = self.day == today() and self.told.get(guest) == BOT.guest_messages_per_day
+        return is_told and not self.has_room(guest)
+
+    def add_usage(self, session: str, usage: Any) -> None:
+        guest = self.guests_of_sessions.get(session, "")
+        if usage and guest in self.messages:
+            cached = usage.cache_read_tokens or 0
+            self.tokens.setdefault(guest, Counter()).update(
+                input=usage.input_tokens - cached, cached=cached, output=usage.output_tokens
+            )
+            self.save()
 
     def take(self, guest: str) -> bool:
         """Counts a message, or silences a guest who has none left."""
         if self.day != today():
             self.messages.clear()
             self.told.clear()
+            self.tokens.clear()
+            self.guests_of_sessions.clear()
             self.day = today()
-        used = self.messages.pop(guest, 0)
-        has_room = used < BOT.guest_messages_per_day
-        self.messages[guest] = used + has_room
+        has_room = self.has_room(guest)
+        self.messages[guest] = self.messages.pop(guest, 0) + has_room
+        self.told.pop(guest, None)
         if not has_room:
             self.told[guest] = BOT.guest_messages_per_day
         if len(self.messages) > COUNTED_MAX:
             quietest = next(iter(self.messages))
             del self.messages[quietest]
             self.told.pop(quietest, None)
+            self.tokens.pop(quietest, None)
         return has_room
 
     def save(self) -> None:
-        content = {"day": self.day, "messages": self.messages, "told": self.told}
-        self.store.write(self.store.folder / "guests.json", content)
+        content: dict[str, Any] = {"day": self.day, "messages": self.messages, "told": self.told}
+        self.store.write(self.store.folder / "guests.json", content | {"tokens": self.tokens})
 
 
 @functools.cache
@@ -79,17 +104,24 @@ def is_admitted(channel: Any, sender: object) -> bool:
     return BOT.audience == "invited" and bool(is_approved(channel.name, person))
 
 
+def is_blocked(channel: Any, sender: object) -> bool:
+    return bool(fleet_inbox.opened) and guest_id(channel.name, sender) in controls().blocked
+
+
 def is_allowed(original: Function, channel: Any, sender: object) -> bool:
     """Channels ask this first, so a silenced guest causes no download and sees no typing."""
     if channel.name == OWN_CHANNEL:
         return bool(original(channel, sender))
-    if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
+    if is_blocked(channel, sender) or not is_admitted(channel, sender):
         return False
-    return is_admitted(channel, sender)
+    if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
+        return guest_id(channel.name, sender) in controls().taken_over.values()
+    return True
 
 
 def note_stranger(channel: Any, sender: object, name: object) -> None:
-    if BOT.audience == "invited" and not is_admitted(channel, sender):
+    is_known = is_admitted(channel, sender) or is_blocked(channel, sender)
+    if BOT.audience == "invited" and not is_known:
         fleet_persons.add_waiting(channel.name, person_of(channel.name, sender), str(name or ""))
 
 
@@ -113,12 +145,13 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
 
 def accepts(_original: Function, opened: Inbox, message: Any, key: str) -> bool:
     """Runs after the inbox has dropped repeats, so that a message counts once."""
-    if not BOT.is_guest(message.channel, message.sender_id):
+    if not BOT.is_guest(message.channel, message.sender_id) or controls().silences(message):
         return True
     guest = guest_of(message.channel, message.sender_id)
     if counts().is_silenced(guest):
         return False
     has_room = counts().take(guest)
+    counts().guests_of_sessions[message.session_key] = guest
     if not has_room:
         make = find("nanobot.bus.events:OutboundMessage")
         apology = make(message.channel, message.chat_id, BOT.apology, metadata=message.metadata)
@@ -126,6 +159,13 @@ def accepts(_original: Function, opened: Inbox, message: Any, key: str) -> bool:
         opened.store.remember(key)
     counts().save()
     return has_room
+
+
+async def count_turn(original: Function, runner: Any, spec: Any) -> Any:
+    result = await original(runner, spec)
+    if fleet_inbox.opened:
+        counts().add_usage(spec.session_key, result.usage)
+    return result
 
 
 def check_telegram() -> None:
@@ -156,6 +196,7 @@ def apply() -> None:
     replaces(CHANNEL, "is_allowed")(is_allowed)
     replaces(CHANNEL, "_handle_message")(handle)
     replaces("fleet_questions:Inbox", "accepts")(accepts)
+    replaces("nanobot.agent.runner:AgentRunner", "run")(count_turn)
     with_channel("telegram", check_telegram)
     with_channel("slack", check_slack)
     with_channel("discord", check_discord)

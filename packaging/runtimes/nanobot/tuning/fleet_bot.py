@@ -40,6 +40,7 @@ class Bot:
     apology: str = ""
     allow: list[str] = field(default_factory=list)
     guest_messages_per_day: int = 0
+    forget_after_s: int = 0
     me: dict[str, list[str]] = field(default_factory=dict)
 
     @property

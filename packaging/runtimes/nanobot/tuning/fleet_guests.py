@@ -5,6 +5,7 @@ Each way is closed at the one place that all its traffic passes, and by a list o
 | way | place |
 |---|---|
 | senders, their limits and their conversations | `fleet_admission` |
+| blocked guests, and conversations that a person has taken over | `fleet_controls` |
 | the prompt, the tools and the memory | `fleet_persona` |
 | commands, and texts on their way to a chat | this file |
 | texts that a channel sends by itself | this file, with one function for each channel |
@@ -16,6 +17,7 @@ import re
 from typing import Any
 
 import fleet_admission
+import fleet_controls
 import fleet_persona
 from fleet_bot import BOT
 from fleet_inbox import MANAGER, OWN_CHANNEL
@@ -50,6 +52,8 @@ def close_commands() -> None:
     # `/start` is a question like any other, so the inbox must keep it until its answer.
     @replaces("fleet_questions:Inbox", "is_command")
     def is_command(_original: Function, inbox: Inbox, message: Any) -> bool:
+        if fleet_controls.controls().silences(message):
+            return False
         text = find("nanobot.agent.loop:command_text")(message)
         return inbox.agent.commands.command_name(text) is not None
 
@@ -117,6 +121,7 @@ def apply() -> None:
     close_texts()
     close_commands()
     fleet_admission.apply()
+    fleet_controls.apply()
     fleet_persona.apply()
     with_channel("telegram", close_telegram)
     with_channel("discord", close_discord)

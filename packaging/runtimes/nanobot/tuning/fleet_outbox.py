@@ -95,6 +95,13 @@ class Outbox:
         self.refused[channel] += 1
         warn(f"{channel} chat {chat} gets no answer: {reason}")
 
+    def drop(self, chats: set[tuple[str, str]]) -> None:
+        """Deletes the waiting answers for some chats, each named by its channel and its id."""
+        for path, answer in list(self.answers.items()):
+            if (answer.message.channel, answer.message.chat_id) in chats:
+                del self.answers[path]
+                self.store.remove(path)
+
     def add(self, message: Any, questions: list[str]) -> None:
         """Takes a message of nanobot, which ends the turn of `questions`."""
         if is_event(message, "StreamDeltaEvent") or is_event(message, "StreamEndEvent"):
@@ -151,7 +158,7 @@ class Outbox:
                 await self.deliver(chat, item)
                 answer_name.set("")
                 chat.is_failing = False
-            del self.answers[item.path]
+            self.answers.pop(item.path, None)
             self.store.remove(item.path)
             # Until the next copy, a failover would send the answer again.
             spawn(self.store.copied())
@@ -172,7 +179,7 @@ class Outbox:
         service = services[message.channel]
         attempts = 0
         backoff_s = 1.0
-        while True:
+        while answer.path in self.answers:
             attempts += 1
             try:
                 await self.send(message)

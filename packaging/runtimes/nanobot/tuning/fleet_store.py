@@ -6,6 +6,8 @@
 | `answers/TIME.json` | an answer that the service has not accepted |
 | `known.json` | fingerprints of the last messages, because services repeat messages |
 | `guests.json` | the number of each guest's messages on one day |
+| `accounts.json` | the bot's public name at Telegram |
+| `controls.json` | blocked guests, and sessions that a person has taken over |
 | `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
 

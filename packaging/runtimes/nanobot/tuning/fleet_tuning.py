@@ -33,13 +33,18 @@ def run_nanobot() -> None:
     wanted = [it for it in wanted if is_bot or it != "guests"] + ALWAYS
     fitting: list[str] = FITTING.read_text().split()
     parts: list[str] = [it for it in fitting if it in wanted and (is_gateway or it == "offline")]
-    if is_bot and BOT.has_guests and not {"inbox", "guests"} <= set(parts):
+    if is_bot and (BOT.has_guests or BOT.forget_after_s) and not {"inbox", "guests"} <= set(parts):
         sys.exit(
             "error: a bot with guests needs the parts inbox and guests of the tuning: "
             "use nanobot 0.5.0, and remove the variable GATEWAY_TUNING"
         )
     for part in parts:
         apply(part)
+    if "FLEET_PROXY" in os.environ:
+        try:
+            apply("proxy")
+        except (AttributeError, ImportError) as error:
+            sys.exit(f"error: allowed_hosts does not fit this version: use nanobot 0.5.0 ({error})")
     report: str | None = os.environ.pop("FLEET_TUNING_REPORT", None)
     if report and is_gateway:
         Path(report).write_text(",".join(parts) + "\n")

@@ -1,0 +1,371 @@
+"""Carries out an owner's orders: takeovers, answers, blocks, erasures and the retention.
+
+One lock covers each order and each message's way from the inbox to nanobot. So a message either
+meets the new rule, or is in a turn that the order ends.
+"""
+
+import asyncio
+import functools
+import inspect
+import json
+import time
+from contextlib import closing
+from typing import Any
+
+import fleet_erasure
+import fleet_inbox
+from fleet_bot import BOT
+from fleet_inbox import AGENT, OWN_CHANNEL, inbox
+from fleet_outbox import ANSWERS_MAX
+from fleet_patch import Function, find, replaces, with_channel
+from fleet_persons import CHANNEL, NAME_CHARACTERS_MAX
+from fleet_questions import KEY, Inbox, Question
+from fleet_service import services
+from fleet_sessions import (
+    ACCOUNTS,
+    BY_OWNER,
+    CONTROLS,
+    GUEST,
+    Json,
+    Refusal,
+    Session,
+    Sessions,
+    guest_id,
+    split_guest,
+)
+from fleet_store import fingerprint, spawn, warn
+
+# Most blocked guests, and most conversations that are taken over.
+ENTRIES_MAX: int = 1000
+ORDER_TIMEOUT_S: float = 50
+QUEUE_PAUSE_S: float = 0.01
+RETENTION_PAUSE_S: float = 3600
+# New messages wait while the retention deletes this many sessions.
+RETENTION_BATCH: int = 200
+ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
+THREAD_KEYS: tuple[str, ...] = ("message_thread_id", "thread_root_event_id", "subject")
+# A channel types until it sends an answer. These methods end that, with their further arguments.
+TYPING_ENDS: dict[str, dict[str, bool]] = {
+    "_stop_typing": {},
+    "_clear_reactions": {},
+    "_stop_typing_keepalive": {"clear_typing": True},
+}
+
+
+class Controls:
+    """The blocked guests, and the sessions that are taken over, each with its guest."""
+
+    def __init__(self) -> None:
+        self.lock: asyncio.Lock = asyncio.Lock()
+        self.blocked: set[str] = set()
+        self.taken_over: dict[str, str] = {}
+        with inbox().store.dropping_if_damaged(CONTROLS):
+            stored = json.loads(CONTROLS.read_text())
+            self.blocked = set(stored["blocked"])
+            self.taken_over = dict(stored["taken_over"])
+
+    async def change(self, blocked: set[str], taken_over: dict[str, str]) -> None:
+        """Changes the rules only once the disk has them."""
+        if max(len(blocked), len(taken_over)) > ENTRIES_MAX:
+            raise Refusal("refused", f"it has {ENTRIES_MAX} blocks or takeovers: end one first")
+        content = {"blocked": sorted(blocked), "taken_over": taken_over}
+        inbox().store.write(CONTROLS, content)
+        await inbox().store.written()
+        if not CONTROLS.exists() or json.loads(CONTROLS.read_text()) != content:
+            raise Refusal("refused", "it cannot write to its HOME: see `agent logs`")
+        self.blocked = blocked
+        self.taken_over = taken_over
+
+    async def end_takeovers(self, *keys: str) -> None:
+        kept = {key: it for key, it in self.taken_over.items() if key not in keys}
+        if kept != self.taken_over:
+            await self.change(self.blocked, kept)
+
+    def silences(self, message: Any) -> bool:
+        return message.session_key in self.taken_over or sender_of(message) in self.blocked
+
+
+@functools.cache
+def controls() -> Controls:
+    return Controls()
+
+
+def sender_of(message: Any) -> str:
+    return guest_id(message.channel, message.sender_id)
+
+
+async def look(method: Function, argument: str) -> Any:
+    """Calls a method of `Sessions` in another thread."""
+
+    def read() -> Any:
+        with closing(Sessions(fleet_erasure.store_of(inbox().agent))) as sessions:
+            return method(sessions, argument)
+
+    return await asyncio.to_thread(read)
+
+
+def note_guest(session: Any, message: Any) -> None:
+    """nanobot stores neither the sender of a message nor a name."""
+    about = message.metadata
+    route = {name: about[name] for name in THREAD_KEYS if about.get(name)}
+    if thread := about.get("slack", {}).get("thread_ts"):
+        route["slack"] = {"thread_ts": thread}
+    session.metadata[GUEST] = {
+        "guest": sender_of(message),
+        "name": str(about.get("first_name") or "")[:NAME_CHARACTERS_MAX],
+        "chat": message.chat_id,
+        "route": route,
+    }
+
+
+async def append(session: Any, role: str, text: str, fields: Json) -> None:
+    session.add_message(role, text, **fields)
+    # A provider's own record of the conversation lacks this message.
+    session.provider_state = None
+    await inbox().agent.sessions.state.finish_turn(session)
+    inbox().store.note_change()
+
+
+async def keep_unanswered(message: Any) -> None:
+    """Adds a guest's message to its session, unless a turn or an earlier process has done so."""
+    session = await inbox().agent.sessions.state.get(message.session_key)
+    marks = {KEY: message.metadata[KEY], "timestamp": message.timestamp.isoformat()}
+    if not any(it.get(name) == mark for it in session.messages for name, mark in marks.items()):
+        note_guest(session, message)
+        await append(session, "user", message.content, marks | {"media": list(message.media)})
+    inbox().end([message.metadata[KEY]])
+    spawn(stop_typing(message))
+
+
+async def stop_typing(message: Any) -> None:
+    channel = inbox().manager.get_channel(message.channel)
+    for name, named in TYPING_ENDS.items():
+        result = getattr(channel, name)(message.chat_id, **named) if hasattr(channel, name) else 0
+        if inspect.isawaitable(result):
+            await result
+
+
+async def end_turns(keys: set[str]) -> None:
+    """Cancels the turns of sessions, and keeps their open questions in the sessions."""
+    agent = inbox().agent
+    messages = [it.message for it in inbox().questions.values() if it.session in keys]
+    while not agent.bus.inbound.empty():
+        await asyncio.sleep(QUEUE_PAUSE_S)
+    for key in keys:
+        await agent._cancel_active_tasks(key)
+    for message in messages:
+        await keep_unanswered(message)
+
+
+def open_sessions(guest: str) -> set[str]:
+    return {it.session for it in inbox().questions.values() if sender_of(it.message) == guest}
+
+
+async def take_over(request: Json) -> None:
+    found: Session = await look(Sessions.get, request["conversation"])
+    if found.channel == OWN_CHANNEL:
+        raise Refusal("unsupported", "this conversation has no chat service for your answers")
+    await controls().change(controls().blocked, controls().taken_over | {found.key: found.guest})
+    await end_turns({found.key})
+
+
+async def hand_back(request: Json) -> None:
+    if request["conversation"] not in controls().taken_over:
+        await look(Sessions.get, request["conversation"])
+    await controls().end_takeovers(request["conversation"])
+
+
+async def answer(request: Json) -> None:
+    found: Session = await look(Sessions.get, request["conversation"])
+    key = fingerprint(found.key, request["request_id"])
+    session = await inbox().agent.sessions.state.get(found.key)
+    if any(it.get(BY_OWNER) == key for it in session.messages):
+        return
+    if found.key not in controls().taken_over:
+        raise Refusal("not_taken_over")
+    channel = inbox().manager.get_channel(found.channel)
+    if not channel or len(inbox().outbox.answers) >= ANSWERS_MAX:
+        raise Refusal("refused", f"its channel {found.channel} is off or takes no answers")
+    if key not in inbox().store.known:
+        make = find("nanobot.bus.events:OutboundMessage")
+        route = found.route | {"force_send": True}
+        message = make(found.channel, found.chat, request["text"], metadata=route)
+        services[found.channel].resume(channel, message)
+        inbox().outbox.add_answer(message, [key])
+        inbox().store.remember(key)
+        await inbox().store.written()
+    await append(session, "assistant", request["text"], {BY_OWNER: key})
+
+
+async def block(request: Json) -> None:
+    guest = request["guest"]
+    channel, person = split_guest(guest)
+    if not inbox().manager.get_channel(channel):
+        raise Refusal("refused", "it has no such channel: copy the guest from `conversation list`")
+    if channel == "telegram" and not person.isdecimal():
+        raise Refusal("refused", "a guest of Telegram has a number, like telegram:4711")
+    await controls().change(controls().blocked | {guest}, controls().taken_over)
+    await end_turns(open_sessions(guest))
+    fleet_erasure.end_wait(guest)
+
+
+async def unblock(request: Json) -> None:
+    await controls().change(controls().blocked - {request["guest"]}, controls().taken_over)
+
+
+async def erase(request: Json) -> Json:
+    guest = request["guest"]
+    agent = inbox().agent
+    keys = open_sessions(guest) | {it.key for it in await look(Sessions.of_guest, guest)}
+    await end_turns(keys)
+    everybody: list[Session] = await look(Sessions.of_guest, "")
+    own = {(it.channel, it.chat) for it in everybody if it.key in keys}
+    shared = own & {(it.channel, it.chat) for it in everybody if it.key not in keys}
+    inbox().outbox.drop(own - shared)
+    fleet_erasure.remove_jobs(agent, keys)
+    fleet_erasure.end_wait(guest)
+    find("nanobot.pairing.store:revoke")(*split_guest(guest))
+    await controls().end_takeovers(*keys)
+    await fleet_erasure.delete(agent, keys)
+    await fleet_erasure.scrub(agent)
+    return {"erased": len(keys), "remains": fleet_erasure.remains(bool(shared))}
+
+
+async def forget_batch() -> bool:
+    """Deletes some expired sessions, and returns whether there were any."""
+    agent = inbox().agent
+    async with controls().lock:
+        end_ms = (time.time() - BOT.forget_after_s) * 1000
+        expired = {it.key for it in await look(Sessions.of_guest, "") if it.updated_ms < end_ms}
+        busy = {it.session for it in inbox().questions.values()} | set(agent._active_tasks)
+        if keys := sorted(expired - busy)[:RETENTION_BATCH]:
+            await controls().end_takeovers(*keys)
+            await fleet_erasure.delete(agent, set(keys))
+        else:
+            await fleet_erasure.scrub(agent)
+        return bool(keys)
+
+
+async def keep_forgetting() -> None:
+    while True:
+        try:
+            while await forget_batch():
+                pass
+        except Exception as error:  # noqa: BLE001
+            warn(f"expired conversations stay until the next attempt: {type(error).__name__}")
+        await asyncio.sleep(min(RETENTION_PAUSE_S, BOT.forget_after_s))
+
+
+ORDERS: dict[str, Function] = {
+    it.__name__: it for it in (take_over, hand_back, answer, block, unblock, erase)
+}
+
+
+async def carry_out(request: Json) -> Json:
+    if not fleet_inbox.opened or request["op"] not in ORDERS:
+        return Refusal("unsupported", "its tuning lacks the part `inbox`, or is too old").reply
+    if "guest" in request:
+        request["guest"] = guest_id(*split_guest(request["guest"]))
+    try:
+        async with asyncio.timeout(ORDER_TIMEOUT_S), controls().lock:
+            reply: Json = await ORDERS[request["op"]](request) or {}
+            await inbox().store.written()
+            return reply
+    except Refusal as refusal:
+        return refusal.reply
+    except Exception as error:  # noqa: BLE001
+        # The words of an error could quote a guest.
+        return Refusal("refused", f"{request['op']} failed with {type(error).__name__}").reply
+
+
+def follow_messages() -> None:
+    @replaces("fleet_questions:Inbox", "publish")
+    async def publish(original: Function, opened: Inbox, question: Question) -> None:
+        async with controls().lock:
+            if question.message.metadata[KEY] not in opened.questions:
+                return
+            if controls().silences(question.message):
+                await keep_unanswered(question.message)
+            else:
+                await original(opened, question)
+
+    # Scheduled jobs do not pass the inbox.
+    @replaces(AGENT, "_process_message")
+    async def process(original: Function, agent: Any, message: Any, *args: Any) -> Any:
+        if fleet_inbox.opened and controls().silences(message):
+            return None
+        return await original(agent, message, *args)
+
+    @replaces(AGENT, "_remember_session_route")
+    def note_route(original: Function, agent: Any, session: Any, message: Any) -> None:
+        original(agent, session, message)
+        if KEY in message.metadata:
+            note_guest(session, message)
+
+
+def quieten_telegram() -> None:
+    """The channel types and reacts before it passes a message on."""
+    owner = "nanobot.channels.telegram.runtime:TelegramChannel"
+
+    def is_taken_over(chat: str) -> bool:
+        return bool(fleet_inbox.opened) and f"telegram:{chat}" in controls().taken_over
+
+    @replaces(owner, "_start_typing")
+    def start_typing(original: Function, channel: Any, chat: str) -> None:
+        if not is_taken_over(chat):
+            original(channel, chat)
+
+    @replaces(owner, "_add_reaction")
+    async def react(original: Function, channel: Any, chat: str, *args: Any) -> None:
+        if not is_taken_over(chat):
+            await original(channel, chat, *args)
+
+
+def note_telegram_name() -> None:
+    """The owner's page shows the name under which guests find the bot."""
+
+    @replaces("telegram.ext:Application", "start")
+    async def start(original: Function, application: Any) -> None:
+        await original(application)
+        if fleet_inbox.opened:
+            inbox().store.write(ACCOUNTS, {"telegram": f"@{application.bot.username}"})
+
+
+def hide_texts() -> None:
+    """No erasure reaches the log, and more people may read the log than the conversations."""
+
+    @replaces("nanobot.session.manager:SessionPolicy", "__init__")
+    def make_policy(original: Function, policy: Any, **named: Any) -> None:
+        original(policy, **named | {"log_content": False})
+
+    # The policy also hides the model's errors, whose words can quote a guest.
+    @replaces("fleet_questions:Inbox", "after_step")
+    async def name_error(original: Function, opened: Inbox, step: Any) -> None:
+        if step.response and step.response.finish_reason == "error":
+            codes = [getattr(step.response, it, None) for it in ERROR_CODES]
+            warn(f"the model has failed: {' '.join(str(it) for it in codes if it)}")
+        await original(opened, step)
+
+
+def apply() -> None:
+    find(f"{AGENT}._cancel_active_tasks")
+    find("nanobot.session.state:SessionState._execute")
+    find("nanobot.agent.memory:MemoryStore._write_entries")
+    follow_messages()
+    if BOT.has_guests:
+        hide_texts()
+    with_channel("telegram", quieten_telegram)
+    with_channel("telegram", note_telegram_name)
+
+    @replaces(CHANNEL, "_dispatch_envelope")
+    async def serve(original: Function, channel: Any, caller: Any, client: str, sent: Any) -> None:
+        if sent["type"] == "history":
+            await channel._send_event(caller, "history", reply=await carry_out(sent["request"]))
+        else:
+            await original(channel, caller, client, sent)
+
+    @replaces("fleet_questions:Inbox", "load")
+    async def load(original: Function, opened: Inbox) -> None:
+        await original(opened)
+        if BOT.forget_after_s:
+            spawn(keep_forgetting())

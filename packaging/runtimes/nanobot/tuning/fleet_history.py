@@ -1,0 +1,235 @@
+"""The command of the table `history`: reads a request as JSON, and writes the reply.
+
+Reads use the files, so that they wake no gateway. Changes go to `fleet_controls` in the gateway.
+"""
+
+import importlib
+import json
+import os
+import sqlite3
+import sys
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+
+from fleet_bot import BOT, VARIABLE
+from fleet_sessions import (
+    ACCOUNTS,
+    CONTROLS,
+    Json,
+    Refusal,
+    Session,
+    Sessions,
+    author_of,
+    milliseconds,
+    stores,
+    text_of,
+)
+
+TEXT_CHARACTERS_MAX: int = 64_000
+TOOL_CHARACTERS_MAX: int = 4_000
+PREVIEW_CHARACTERS_MAX: int = 200
+PAGE_BYTES: int = 1_000_000
+LIST_BYTES: int = 2_500_000
+LAST_POSITION: int = 2**62
+# nanobot stores this text in place of the apology that the guest has read.
+NO_ANSWER: str = "[Assistant reply unavailable"
+
+
+def cut(text: str, length: int) -> str:
+    return text if len(text) <= length else text[: length - 1] + "…"
+
+
+def size(value: Json) -> int:
+    return len(json.dumps(value))
+
+
+def parse_cursor(cursor: str, first: int) -> tuple[int, str]:
+    """Reads `NUMBER KEY`. The first page has the number `first`."""
+    number, _, key = (cursor or str(first)).partition(" ")
+    if not number.isdecimal() or int(number) > LAST_POSITION:
+        raise Refusal("bad_cursor")
+    return int(number), key
+
+
+class Reader:
+    def __init__(self, sessions: Sessions) -> None:
+        self.sessions: Sessions = sessions
+        self.blocked: set[str] = set()
+        self.taken_over: set[str] = set()
+        # The gateway ignores a damaged file, too.
+        with suppress(FileNotFoundError, ValueError, KeyError, TypeError):
+            controls = json.loads(CONTROLS.read_text()) if VARIABLE in os.environ else {}
+            self.blocked = set(controls["blocked"])
+            self.taken_over = set(controls["taken_over"])
+
+    def describe(self, session: Session) -> Json:
+        latest = self.sessions.records(session.key, LAST_POSITION, backwards=True)
+        texts = (text_of(it) for _, it in latest if author_of(it))
+        return {
+            "id": session.key,
+            "guest": session.guest,
+            "guest_name": session.name,
+            "channel": session.guest.partition(":")[0],
+            "updated_ms": session.updated_ms,
+            "message_count": self.sessions.message_count(session.key),
+            "preview": cut(next(filter(None, texts), ""), PREVIEW_CHARACTERS_MAX),
+            "is_taken_over": session.key in self.taken_over,
+            "is_blocked": session.guest in self.blocked,
+        }
+
+    def tool_calls(self, key: str, position: int, calls: list[Json]) -> Iterator[Json]:
+        results: dict[object, str] = {}
+        for _, record in self.sessions.records(key, position + 1):
+            if record.get("role") != "tool":
+                break
+            results[record.get("tool_call_id")] = text_of(record)
+        for call in calls:
+            function = call.get("function", {})
+            yield {
+                "name": str(function.get("name", "")),
+                "arguments": cut(str(function.get("arguments", "")), TOOL_CHARACTERS_MAX),
+                "result": cut(results.get(call.get("id"), ""), TOOL_CHARACTERS_MAX),
+            }
+
+    def messages(self, key: str, start: int, backwards: bool = False) -> Iterator[tuple[int, Json]]:
+        for position, record in self.sessions.records(key, start, backwards):
+            if author := author_of(record):
+                calls = record.get("tool_calls")
+                message = {
+                    "author": author,
+                    "at_ms": milliseconds(record.get("timestamp")),
+                    "text": cut(text_of(record), TEXT_CHARACTERS_MAX),
+                    "tool_calls": list(self.tool_calls(key, position, calls)) if calls else [],
+                }
+                yield position, message
+
+    def latest(self, request: Json) -> Json:
+        start = parse_cursor(request["cursor"], LAST_POSITION)
+        found = self.sessions.of_guest(request["guest"])
+        found.sort(key=lambda it: (it.updated_ms, it.key), reverse=True)
+        page: list[Json] = []
+        reply = {"conversations": page, "total": len(found), "blocked": sorted(self.blocked)}
+        room = LIST_BYTES
+        for session in (it for it in found if (it.updated_ms, it.key) <= start):
+            if len(page) == request["limit"] or room < 0:
+                return reply | {"next": f"{session.updated_ms} {session.key}"}
+            page.append(self.describe(session))
+            room -= size(page[-1])
+        return reply
+
+    def read(self, request: Json) -> Json:
+        start, _ = parse_cursor(request["cursor"], LAST_POSITION)
+        session = self.sessions.get(request["conversation"])
+        page: list[Json] = []
+        reply: Json = {"conversation": self.describe(session), "messages": page}
+        room = PAGE_BYTES
+        for position, message in self.messages(session.key, start, backwards=True):
+            if len(page) == request["limit"] or room < 0:
+                return reply | {"next": str(position)}
+            page.insert(0, message)
+            room -= size(message)
+        return reply
+
+    def export(self, request: Json) -> Json:
+        start, first = parse_cursor(request["cursor"], 0)
+        transcripts: list[Json] = []
+        room = PAGE_BYTES
+        for session in sorted(self.sessions.of_guest(request["guest"])):
+            if session.key < first:
+                continue
+            # Each row of CSV repeats these names.
+            names = len(json.dumps([session.key, session.guest, session.name]))
+            page: list[Json] = []
+            for position, message in self.messages(session.key, start * (session.key == first)):
+                if room < 0:
+                    return {"transcripts": transcripts, "next": f"{position} {session.key}"}
+                if not page:
+                    transcripts.append({"conversation": self.describe(session), "messages": page})
+                    room -= size(transcripts[-1])
+                page.append(message)
+                room -= size(message) + names * (1 + len(message["tool_calls"]))
+        return {"transcripts": transcripts}
+
+    def count(self, request: Json) -> Json:
+        since = min(it["from_ms"] for it in request["periods"])
+        asked: list[tuple[int, str]] = []
+        answered: list[tuple[int, int]] = []
+        for session in self.sessions.select():
+            if session.updated_ms < since or session.guest.startswith("api:"):
+                continue
+            waits_since = 0
+            for _, record in self.sessions.records(session.key, 0):
+                author = author_of(record)
+                at = milliseconds(record.get("timestamp"))
+                if author == "guest":
+                    asked.append((at, session.guest))
+                    waits_since = waits_since or at
+                elif author and waits_since and not record.get("tool_calls"):
+                    if not text_of(record).startswith(NO_ANSWER):
+                        answered.append((at, max(0, at - waits_since)))
+                    waits_since = 0
+        periods = [range(it["from_ms"], it["to_ms"]) for it in request["periods"]]
+        reply: Json = {"periods": [summary(it, asked, answered) for it in periods]}
+        with suppress(FileNotFoundError, ValueError):
+            noted = json.loads(ACCOUNTS.read_text())
+            reply["accounts"] = {channel: noted[channel] for channel in BOT.me if channel in noted}
+        return reply
+
+
+def summary(period: range, asked: list[tuple[int, str]], answered: list[tuple[int, int]]) -> Json:
+    guests = [guest for at, guest in asked if at in period]
+    waits = sorted(wait for at, wait in answered if at in period)
+    return {
+        "guests": len(set(guests)),
+        "messages": len(guests),
+        "answers": len(waits),
+        "median_answer_ms": waits[len(waits) // 2] if waits else 0,
+    }
+
+
+def ask_gateway(request: Json) -> Json:
+    if VARIABLE not in os.environ:
+        raise Refusal("unsupported", "only an agent with the key `bot` has guests")
+    connect = importlib.import_module("websockets.sync.client").connect
+    broken = importlib.import_module("websockets.exceptions").WebSocketException
+    with suppress(OSError, broken), connect(os.environ["GATEWAY_URL"], proxy=None) as gateway:
+        gateway.send(json.dumps({"type": "history", "request": request}))
+        for event in map(json.loads, gateway):
+            if event["event"] == "history":
+                return dict(event["reply"])
+            if event["event"] == "error":
+                raise Refusal("unsupported", "it runs without the tuning `guests`: restart it")
+    raise Refusal("not_now", "the gateway does not listen")
+
+
+def answer(request: Json) -> Json:
+    if "guests" not in Path(__file__).with_name("fitting").read_text().split():
+        raise Refusal("unsupported", "this version of nanobot has another store: use 0.5.0")
+    reads = {
+        "list": Reader.latest,
+        "read": Reader.read,
+        "export": Reader.export,
+        "count": Reader.count,
+    }
+    if request["op"] not in reads:
+        return ask_gateway(request)
+    try:
+        with closing(Sessions(next(iter(stores()), None))) as sessions:
+            return reads[request["op"]](Reader(sessions), request)
+    except sqlite3.Error as error:
+        kind = "not_now" if error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY else "refused"
+        raise Refusal(kind, f"cannot read the sessions: {error.sqlite_errorname}") from error
+
+
+def main() -> None:
+    try:
+        reply = answer(json.load(sys.stdin.buffer))
+    except Refusal as refusal:
+        reply = refusal.reply
+    # A chat service can deliver half of a surrogate pair, which the node would refuse.
+    sys.stdout.buffer.write(json.dumps(reply, ensure_ascii=False).encode(errors="replace"))
+
+
+if __name__ == "__main__":
+    main()

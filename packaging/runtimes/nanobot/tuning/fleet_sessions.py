@@ -1,0 +1,157 @@
+"""Reads nanobot's SQLite file of sessions, without nanobot's modules, which load slowly."""
+
+import json
+import re
+import sqlite3
+import zlib
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from fleet_bot import person_of
+
+Json = dict[str, Any]
+
+DATA: Path = Path.home() / ".nanobot"
+CONTROLS: Path = DATA / "inbox/controls.json"
+ACCOUNTS: Path = DATA / "inbox/accounts.json"
+# The tuning's keys: the guest in a session's metadata, and the mark of an owner's message.
+GUEST: str = "fleet_guest"
+BY_OWNER: str = "_fleet_owner"
+# The cluster's names for nanobot's channels.
+CHANNEL_NAMES: dict[str, str] = {"email": "mail", "websocket": "api"}
+JOBS: tuple[str, ...] = ("cli", "cron", "dream", "heartbeat", "subagent", "system")
+# nanobot writes records with these keys for the model, and no guest has seen them.
+HIDING_KEYS: tuple[str, ...] = ("_hidden_history", "_automation_turn", "_recovery_interrupted")
+SESSIONS: str = f"""
+    SELECT key, coalesce(visible_updated_at, updated_at), json_extract(metadata, '$.{GUEST}')
+    FROM sessions WHERE json_extract(metadata, '$.parent_session_key') IS NULL"""
+
+
+class Refusal(Exception):
+    """A failure with one of the kinds that the node knows."""
+
+    def __init__(self, kind: str, message: str = "") -> None:
+        super().__init__(message)
+        self.reply: Json = {"error": kind, "message": message}
+
+
+class Session(NamedTuple):
+    key: str
+    updated_ms: int
+    # nanobot's name of the channel.
+    channel: str
+    chat: str
+    guest: str
+    name: str
+    # The metadata that leads an answer into the right thread.
+    route: Json
+
+
+def guest_id(channel: str, sender: object) -> str:
+    plus = "+" if channel == "whatsapp" else ""
+    return f"{CHANNEL_NAMES.get(channel, channel)}:{plus}{person_of(channel, sender)}"
+
+
+def split_guest(guest: str) -> tuple[str, str]:
+    """Returns nanobot's names for the channel and the person."""
+    stated, _, sender = guest.partition(":")
+    channel = next((own for own, it in CHANNEL_NAMES.items() if it == stated), stated)
+    return channel, person_of(channel, sender)
+
+
+def guess_guest(channel: str, place: str) -> Json:
+    """Reads chat and guest from the key of a session that has no note of the tuning."""
+    if channel == "matrix":
+        chat = re.split(r":thread:|:@", place)[0]
+        person = place[place.find(":@") + 1 :]
+    else:
+        parts = re.sub(r":(topic|thread):\d+|:\d+\.\d+", "", place).split(":")
+        chat = parts[0]
+        person = parts[-1].partition("@")[0] if channel == "whatsapp" else parts[-1]
+    return {"chat": chat, "guest": guest_id(channel, person), "name": "", "route": {}}
+
+
+def milliseconds(time: object) -> int:
+    try:
+        return int(datetime.fromisoformat(str(time)).timestamp() * 1000)
+    except ValueError:
+        return 0
+
+
+def text_of(record: Json) -> str:
+    """Returns the words of a message, without the notes that nanobot has added for the model."""
+    content = record.get("content") or ""
+    added = record.get("_runtime_context") or {}
+    if not isinstance(content, list):
+        return str(content).removesuffix(added.get("suffix", "")).rstrip()
+    blocks = content[: len(content) - len(added.get("blocks", []))]
+    return "\n".join(str(it.get("text", "[image]")) for it in blocks)
+
+
+def author_of(record: Json) -> str:
+    """Returns an empty text for a record that is no message of the chat."""
+    if any(map(record.get, HIDING_KEYS)):
+        return ""
+    if record.get(BY_OWNER):
+        return "owner"
+    return {"user": "guest", "assistant": "bot"}.get(record.get("role", ""), "")
+
+
+def decoded(record: str | bytes) -> str:
+    return zlib.decompress(record).decode() if isinstance(record, bytes) else record
+
+
+def stores() -> list[Path]:
+    """Returns the file of each workspace, the one in use first."""
+
+    def last_write(path: Path) -> float:
+        files = [path, path.with_name(f"{path.name}-wal")]
+        return max(it.stat().st_mtime if it.exists() and it.stat().st_size else 0 for it in files)
+
+    return sorted(DATA.glob("sessions/*/sessions.sqlite3"), key=last_write, reverse=True)
+
+
+class Sessions:
+    """One consistent view of the store. A bot that has never run has no sessions."""
+
+    def __init__(self, path: Path | None) -> None:
+        uri = f"{path.as_uri()}?mode=ro" if path else ":memory:"
+        self.db: sqlite3.Connection = sqlite3.connect(uri, uri=True)
+        self.db.execute("BEGIN")
+        self.exists: bool = self.db.execute("PRAGMA user_version").fetchone()[0] > 0
+
+    def close(self) -> None:
+        self.db.close()
+
+    def select(self, condition: str = "", *values: str) -> Iterator[Session]:
+        rows = self.db.execute(f"{SESSIONS} {condition}", values) if self.exists else []
+        for key, updated, noted in rows:
+            channel, _, place = key.partition(":")
+            if place and channel not in JOBS:
+                it = json.loads(noted) if noted else guess_guest(channel, place)
+                about = (it["chat"], it["guest"], it["name"], it["route"])
+                yield Session(key, milliseconds(updated), channel, *about)
+
+    def of_guest(self, guest: str) -> list[Session]:
+        """Returns all sessions if `guest` is empty."""
+        wanted = guest_id(*split_guest(guest))
+        return [it for it in self.select() if not guest or it.guest == wanted]
+
+    def get(self, key: str) -> Session:
+        for session in self.select("AND key = ?", key):
+            return session
+        raise Refusal("not_found")
+
+    def records(self, key: str, start: int, backwards: bool = False) -> Iterator[tuple[int, Json]]:
+        """Yields the records of a session with their positions, from the position `start` on."""
+        order = "<= ? ORDER BY position DESC" if backwards else ">= ? ORDER BY position"
+        query = f"SELECT position, record FROM messages WHERE session_key = ? AND position {order}"
+        for position, record in self.db.execute(query, (key, start)):
+            yield position, json.loads(decoded(record))
+
+    def message_count(self, key: str) -> int:
+        """Parses no record, because a list has thousands of sessions. So hidden ones count."""
+        query = "SELECT count(*) FROM messages WHERE session_key = ? AND record NOT LIKE ?"
+        return int(self.db.execute(query, (key, '{"role":"tool"%')).fetchone()[0])
