@@ -68,6 +68,8 @@ pub enum Rejection {
     GrantExists(GrantName),
     /// There is no grant of this name.
     GrantUnknown(GrantName),
+    /// The grant has no open invitation.
+    InvitationUsed(GrantName),
     /// A notifier has this name already.
     NotifierExists(NotifierName),
     /// No notifier has this name.
@@ -309,6 +311,7 @@ impl Rejection {
             R::ClusterExists
             | R::TokenExists(_)
             | R::GrantExists(_)
+            | R::InvitationUsed(_)
             | R::NotifierExists(_)
             | R::NodeNameTaken(_)
             | R::NodeAddressTaken { .. }
@@ -378,6 +381,7 @@ impl Rejection {
             R::TokenUsedUp => "TOKEN_USED_UP",
             R::GrantExists(_) => "GRANT_EXISTS",
             R::GrantUnknown(_) => "GRANT_NOT_FOUND",
+            R::InvitationUsed(_) => "INVITATION_USED",
             R::NotifierExists(_) => "NOTIFIER_EXISTS",
             R::NotifierUnknown(_) => "NOTIFIER_NOT_FOUND",
             R::NodeNameTaken(_) => "NODE_NAME_TAKEN",
@@ -428,7 +432,9 @@ impl Rejection {
         use Rejection as R;
         match self {
             R::TokenExists(token) => token.to_string(),
-            R::GrantExists(name) | R::GrantUnknown(name) => name.to_string(),
+            R::GrantExists(name) | R::GrantUnknown(name) | R::InvitationUsed(name) => {
+                name.to_string()
+            }
             R::NotifierExists(name) | R::NotifierUnknown(name) => name.to_string(),
             R::SecretUnknown { fleet, name }
             | R::SecretInUse { fleet, name }
@@ -574,6 +580,11 @@ impl fmt::Display for Rejection {
                 f,
                 "without the vote of node {node}, {up} of {voters} voters would be up, which is no \
                  majority; bring one back first"
+            ),
+            R::InvitationUsed(name) => write!(
+                f,
+                "the invitation of {name} was used already: if you did not use it, ask the \
+                 operator to revoke the grant and to invite you again"
             ),
             R::GrantExists(name) => write!(
                 f,

@@ -5,6 +5,8 @@
 
 #![allow(clippy::unwrap_used, clippy::too_many_lines, reason = "a test may")]
 
+#[path = "golden_storage/allowed_hosts.rs"]
+mod allowed_hosts;
 #[path = "golden_storage/backups.rs"]
 mod backups;
 #[path = "golden_storage/bills.rs"]
@@ -21,6 +23,8 @@ mod commands;
 mod compatibility;
 #[path = "golden_storage/healing.rs"]
 mod healing;
+#[path = "golden_storage/hosting.rs"]
+mod hosting;
 #[path = "golden_storage/replacements.rs"]
 mod replacements;
 #[path = "golden_storage/reseal.rs"]
@@ -29,6 +33,10 @@ mod reseal;
 mod routes;
 #[path = "golden_storage/separation.rs"]
 mod separation;
+#[path = "golden_storage/setup.rs"]
+mod setup;
+#[path = "golden_storage/site.rs"]
+mod site;
 #[path = "golden_storage/tasks.rs"]
 mod tasks;
 #[path = "golden_storage/team.rs"]
@@ -118,6 +126,7 @@ fn spec() -> core::AgentSpec {
         stored_paths: Box::default(),
         open_ports: Box::default(),
         bot: None,
+        setup: None,
         ports: 16,
         labels: labels(),
         limits: ResourceLimits {
@@ -133,6 +142,7 @@ fn spec() -> core::AgentSpec {
         wants: wants(),
         model: String::new(),
         network: core::model::Network::All,
+        allowed_hosts: None,
         idle: None,
         tokens_per_day: 0,
         quota: core::model::Quota::default(),
@@ -431,6 +441,7 @@ fn records() -> Vec<core::Record> {
     .chain([core::Record::MonthlyUsage(bills::usage())])
     .chain(tasks::records())
     .chain(webhooks::records())
+    .chain([site::record()])
     .chain([bounds::record()])
     .collect()
 }
@@ -492,6 +503,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(tasks::changed_records())
         .chain(tasks::with_queues().0)
         .chain([tasks::limited_schedule().0])
+        .chain(hosting::records())
         .chain([tasks::with_details().0])
     {
         let bytes = encode_record(&record);
@@ -504,11 +516,15 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(tasks::operations().into_iter().enumerate());
     let all = all.chain(webhooks::operations().into_iter().enumerate());
     let all = all.chain(separation::operations().into_iter().enumerate());
-    let all = all.chain([(0, routes::operation())]);
-    let all = all.chain([(0, bots::operation())]);
+    let all = all.chain(allowed_hosts::operations().into_iter().enumerate());
+    let all = all.chain([(0, routes::operation()), (1, routes::plain_operation())]);
+    let all = all.chain([(0, bots::operation()), (1, bots::forgetting())]);
+    let all = all.chain([(0, setup::operation())]);
     let all = all.chain(healing::operations().into_iter().enumerate());
+    let all = all.chain(hosting::operations().into_iter().enumerate());
     let all = all.chain(replacements::operations().into_iter().enumerate());
     let all = all.chain(compatibility::operations().into_iter().enumerate());
+    let all = all.chain(site::operations().into_iter().enumerate());
     let all = all.chain(reseal::operations().into_iter().enumerate());
     let all = all.chain(bills::operations().into_iter().enumerate());
     let all = all.chain(bounds::operations().into_iter().enumerate());
@@ -597,6 +613,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
     let operations = operations
         .chain(tasks::operations())
         .chain(webhooks::operations())
+        .chain(site::operations())
         .chain(separation::operations())
         .chain(healing::operations())
         .chain(replacements::operations())
@@ -658,6 +675,7 @@ fn stored_keys_stay_what_they_are_and_each_kind_has_its_own_letter() {
         "wshop/support/00000000000000001024",
         "ishop/support",
         "zshop",
+        "vdomain",
     ];
     assert_eq!(stored, expected);
     let letters: BTreeSet<&str> = stored.iter().map(|key| &key[..1]).collect();
@@ -692,12 +710,16 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(tasks::operations())
             .chain(tasks::with_queues().1)
             .chain(webhooks::operations())
+            .chain(site::operations().into_iter().filter(|it| !matches!(it, Op::Reseal(_))))
             .chain(separation::operations())
+            .chain(allowed_hosts::operations())
+            .chain([setup::operation()])
             .chain(healing::operations())
             .chain(replacements::operations())
             .chain(compatibility::operations())
             .chain(reseal::operations())
-            .chain([routes::operation(), bots::operation()])
+            .chain(hosting::operations())
+            .chain([routes::operation(), routes::plain_operation(), bots::operation()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

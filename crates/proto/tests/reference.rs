@@ -32,7 +32,8 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/control/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
-const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
+const INTERNAL_REASONS: &[&str] =
+    &["CLUSTER_EXISTS", "LOGIN_INVALID", "LOGIN_WITHOUT_GRANT", "NOT_STOPPING", "STALE_GENERATION"];
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
@@ -41,6 +42,7 @@ const OTHER_CODES: &[&str] = &[
     MEMORY_PROBLEMS,
     DISK_PROBLEMS,
     WEBHOOK_PROBLEMS,
+    DOMAIN_PROBLEMS,
     GUEST_PROBLEMS,
     TASK_PROBLEMS,
     COPY_PROBLEMS,
@@ -71,6 +73,8 @@ const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
 const GUEST_PROBLEMS: &str = "crates/api/src/status/shared_bots.rs";
 /// The file that finds the problems about webhooks.
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
+/// File with the problems of the domain.
+const DOMAIN_PROBLEMS: &str = "crates/api/src/status/domain_problems.rs";
 /// The file that finds the problems about answers without a copy.
 const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
 /// The file that finds the problems of sick nodes.
@@ -212,6 +216,7 @@ fn the_page_of_problems_lists_every_problem() {
         MEMORY_PROBLEMS,
         DISK_PROBLEMS,
         WEBHOOK_PROBLEMS,
+        DOMAIN_PROBLEMS,
         GUEST_PROBLEMS,
         TASK_PROBLEMS,
         COPY_PROBLEMS,
@@ -265,6 +270,7 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("labels of a node, fleet or agent", &[LABELS_MAX, LABEL_BYTES_MAX]),
         row("configuration of a fleet or an agent", &[CONFIG_BYTES_MAX]),
         row("command of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
+        row("setup of an agent", &[COMMAND_WORD_BYTES_MAX, START_TIMEOUT_S_MAX as usize]),
         row("environment of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
         row("persona and apology of a bot", &[PERSONA_BYTES_MAX, APOLOGY_BYTES_MAX]),
         row("ids in a channel of a bot", &[BOT_ENTRIES_MAX, INVITED_MAX, BOT_WORD_BYTES_MAX]),
@@ -339,10 +345,28 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             &[FLEET_MODEL_BUFFER_BYTES_MAX, MODEL_BUFFER_BYTES_MAX],
         ),
         row(
+            "allowed hosts in a list, refused hosts shown for an agent",
+            &[ALLOWED_HOSTS_MAX, REFUSED_HOSTS_MAX],
+        ),
+        row(
+            "proxy connections of an agent, and of a node before only small fleets get more",
+            &[AGENT_PROXY_CONNECTIONS_MAX, PROXY_CONNECTIONS_MAX],
+        ),
+        row(
             "request to a model, open calls of an agent to models",
             &[MODEL_REQUEST_BYTES_MAX, MODEL_CALLS_MAX],
         ),
+        row(
+            "sessions of a grant with a login, and of one person",
+            &[LOGIN_SESSIONS_MAX, PERSON_SESSIONS_MAX],
+        ),
         row("notifiers, address of a notifier", &[NOTIFIERS_MAX, NOTIFIER_URL_BYTES_MAX]),
+        row(
+            "notifiers of one fleet, and of all fleets",
+            &[NOTIFIERS_PER_FLEET_MAX, FLEET_NOTIFIERS_MAX],
+        ),
+        row("contact of a fleet, message of a suspension", &[NOTICE_BYTES_MAX]),
+        row("token in the form of a bot", &[CHANNEL_CREDENTIAL_BYTES_MAX]),
         row("open streams of `Watch`", &[WATCHERS_MAX]),
         row("title of a task", &[TASK_TITLE_BYTES_MAX]),
         row(

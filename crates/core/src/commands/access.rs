@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{GrantName, limits::GRANTS_MAX};
+use fleet_types::{GrantName, TokenId, limits::GRANTS_MAX};
 
 use crate::{
     commands::{Apply, Context, Outcome},
     model::{Grant, GrantRole},
     rejection::Rejection,
-    rules::{RULES_OF_GRANTS, RULES_OF_OWNERS},
+    rules::{RULES_OF_DOMAINS, RULES_OF_GRANTS, RULES_OF_HOSTING, RULES_OF_OWNERS},
     state::State,
 };
 
@@ -32,6 +32,12 @@ pub struct CreateGrant {
 
 impl Apply for CreateGrant {
     fn min_rules(&self) -> u32 {
+        if self.grant.login.is_some() {
+            return RULES_OF_DOMAINS;
+        }
+        if !self.grant.may.is_empty() || self.grant.invitation_sha256.is_some() {
+            return RULES_OF_HOSTING;
+        }
         if self.grant.role == GrantRole::Owner { RULES_OF_OWNERS } else { RULES_OF_GRANTS }
     }
 
@@ -58,6 +64,33 @@ impl Apply for CreateGrant {
         let expires = (self.ttl_ms > 0).then(|| at.plus_ms(self.ttl_ms));
         state.put_grant(Grant { expires, created: at, ..self.grant.clone() });
         Ok(Outcome::Done(revision))
+    }
+}
+
+/// Replaces the secret of an open invitation, so that the invitation works once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AcceptInvitation {
+    /// Name of the grant.
+    pub name: GrantName,
+    /// Id of the grant, because a later grant may have the same name.
+    pub id: TokenId,
+    /// SHA-256 of the new secret.
+    pub secret_sha256: [u8; 32],
+}
+
+impl Apply for AcceptInvitation {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_HOSTING
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let grant = state.grants().get(&self.name).filter(|it| it.id == self.id);
+        let grant = grant.ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
+        if grant.invited_until().is_none() || grant.secret_sha256 == self.secret_sha256 {
+            return Err(Rejection::InvitationUsed(self.name.clone()));
+        }
+        state.put_grant(Grant { secret_sha256: self.secret_sha256, ..Grant::clone(grant) });
+        Ok(Outcome::Done(context.revision))
     }
 }
 

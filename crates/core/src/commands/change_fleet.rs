@@ -189,6 +189,7 @@ impl ChangeFleet {
             at_once: self.at_once,
             trial_ms: self.trial_ms,
             undoes: 0,
+            form_of: None,
         };
         let number = draft.edit(&edit, now)?;
         super::bounds::check_edited(state, &draft)?;

@@ -55,6 +55,8 @@ pub(crate) struct Edit {
     pub(crate) trial_ms: u32,
     /// Number of the change that the edit takes back; 0 for none.
     pub(crate) undoes: u64,
+    /// See [`Rollout::form_of`].
+    pub(crate) form_of: Option<AgentName>,
 }
 
 /// The parts that an edit writes, and the changes from which it takes further parts over.
@@ -137,6 +139,12 @@ impl FleetDraft<'_> {
         reach.corrected_for_all =
             of_fleet.filter_map(|part| corrects(part, self.rollouts.owners.get(part))).collect();
         reach.corrected_for_all.extend((edit.undoes > 0).then_some(edit.undoes));
+        if edit.form_of.is_some() && edit.undoes == 0 {
+            // An owner follows only the latest edit, so the earlier ones must share its outcome.
+            let own = self.rollouts.list.iter().filter(|it| it.form_of == edit.form_of);
+            let open = own.filter(|it| it.is_unfinished() && it.undoes == 0);
+            reach.corrected_for_all.extend(open.map(|it| it.number));
+        }
         reach.corrected.clone_from(&reach.corrected_for_all);
         for agent in &self.agents {
             let Some(new) = edit.agents.get(&agent.id.agent) else { continue };
@@ -154,7 +162,8 @@ impl FleetDraft<'_> {
     /// Returns the latest change if new values of secrets can join it, because it consists of such
     /// values and has reached no agent yet. A file of secrets thus restarts each agent once.
     fn joined_change(&self, edit: &Edit, reach: &Reach) -> Option<u64> {
-        let latest = self.rollouts.list.last()?;
+        // An owner can undo an own change, so such a change must have no secret of the operator.
+        let latest = self.rollouts.list.last().filter(|_| edit.form_of.is_none())?;
         let is_open = latest.is_secret && latest.state == ChangeState::Running;
         let is_alike = reach.is_secret() && edit.undoes == 0 && latest.undoes == 0;
         let all_wait = || self.agents.iter().all(|agent| self.waits(agent, latest.number));
@@ -299,8 +308,12 @@ impl FleetDraft<'_> {
             state: if is_running { ChangeState::Running } else { ChangeState::Done },
             why: String::new(),
             has_failed: false,
-            is_secret: !parts.is_empty() && parts.iter().all(|part| is_secret_value(part)),
+            // An agent that is down gets secrets without a trial, but an owner's token needs one.
+            is_secret: edit.form_of.is_none()
+                && !parts.is_empty()
+                && parts.iter().all(|part| is_secret_value(part)),
             undoes: edit.undoes,
+            form_of: edit.form_of.clone(),
             parts: parts.into_iter().take(PARTS_NAMED_MAX).cloned().collect(),
             agents: reach.of_agents.keys().take(AGENTS_NAMED_MAX).cloned().collect(),
             agent_count: u32::try_from(concerned.count()).unwrap_or(u32::MAX),

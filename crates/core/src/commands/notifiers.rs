@@ -2,13 +2,16 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{NotifierName, limits::NOTIFIERS_MAX};
+use fleet_types::{
+    FleetName, NotifierName,
+    limits::{FLEET_NOTIFIERS_MAX, NOTIFIERS_MAX, NOTIFIERS_PER_FLEET_MAX},
+};
 
 use crate::{
     commands::{Apply, Context, Outcome},
     model::{Notifier, ToldProblem},
     rejection::Rejection,
-    rules::RULES_OF_NOTIFIERS,
+    rules::{RULES_OF_HOSTING, RULES_OF_NOTIFIERS},
     state::State,
 };
 
@@ -21,11 +24,11 @@ pub struct CreateNotifier {
 
 impl Apply for CreateNotifier {
     fn min_rules(&self) -> u32 {
-        RULES_OF_NOTIFIERS
+        if self.notifier.fleet.is_some() { RULES_OF_HOSTING } else { RULES_OF_NOTIFIERS }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        state.check_new_notifier(&self.notifier.name)?;
+        state.check_new_notifier(&self.notifier.name, self.notifier.fleet.as_ref())?;
         state.put_notifier(Notifier { created: context.at, ..self.notifier.clone() });
         Ok(Outcome::Done(context.revision))
     }
@@ -35,15 +38,24 @@ impl State {
     /// Checks that a notifier of this name can be created.
     ///
     /// # Errors
-    /// When the name is taken, or the cluster has too many notifiers.
-    pub fn check_new_notifier(&self, name: &NotifierName) -> Result<(), Rejection> {
+    /// When the name is taken, the fleet is unknown, or there are too many notifiers.
+    pub fn check_new_notifier(
+        &self,
+        name: &NotifierName,
+        fleet: Option<&FleetName>,
+    ) -> Result<(), Rejection> {
         if self.notifiers().contains_key(name) {
             return Err(Rejection::NotifierExists(name.clone()));
         }
-        if self.notifiers().len() >= NOTIFIERS_MAX {
-            return Err(Rejection::LimitReached { what: "notifiers", limit: NOTIFIERS_MAX });
-        }
-        Ok(())
+        let check = |count: usize, what, limit| match count < limit {
+            true => Ok(()),
+            false => Err(Rejection::LimitReached { what, limit }),
+        };
+        let of_cluster = self.notifiers_of(None).count();
+        let Some(name) = fleet else { return check(of_cluster, "notifiers", NOTIFIERS_MAX) };
+        self.require_fleet(name)?;
+        check(self.notifiers_of(fleet).count(), "notifiers of a fleet", NOTIFIERS_PER_FLEET_MAX)?;
+        check(self.notifiers().len() - of_cluster, "notifiers of fleets", FLEET_NOTIFIERS_MAX)
     }
 }
 

@@ -30,6 +30,7 @@ impl Apply for SetAgentDesired {
         if agent.lifecycle == Lifecycle::Deleting {
             return Err(Rejection::AgentDeleting(self.agent.clone()));
         }
+        let uid = agent.uid;
         if let Some(agent) = agent.with_postponed(self.desired) {
             state.put_agent(agent);
         } else if agent.desired != self.desired {
@@ -38,6 +39,7 @@ impl Apply for SetAgentDesired {
             agent.revision = revision;
             state.put_agent(agent);
         }
+        state.keep_stopped(&self.agent.fleet, uid);
         Ok(Outcome::Done(revision))
     }
 }

@@ -196,12 +196,18 @@ impl FleetDraft<'_> {
     }
 
     /// Begins the change that takes another change back, and returns the new change's number.
-    fn undo(&mut self, state: &State, change: &Rollout, now: Moment) -> Result<u64, Rejection> {
+    pub(super) fn undo(
+        &mut self,
+        state: &State,
+        change: &Rollout,
+        now: Moment,
+    ) -> Result<u64, Rejection> {
         let number = change.number;
         let asked = self.asked();
         let is_chosen = |part: &str| self.rollouts.owners.get(part) == Some(&number);
         let fleet = asked.with(&self.undone(), is_chosen);
         let mut edit = Edit { at_once: change.at_once, undoes: number, ..Edit::default() };
+        edit.form_of.clone_from(&change.form_of);
         let lacks_value = |name: &SecretName| state.secret(&self.fleet.name, name).is_none();
         let mut added =
             fleet.settings.secrets.iter().filter(|it| !asked.settings.secrets.contains(it));

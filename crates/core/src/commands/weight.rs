@@ -62,6 +62,8 @@ impl Operation {
             Self::ChangeFleet(op) => of_fleet(&op.fleet),
             Self::SteerChange(op) => of_fleet(&op.fleet),
             Self::SetSecret(op) => of_fleet(&op.fleet),
+            Self::SetSuspension(op) => of_fleet(&op.fleet),
+            Self::EditBot(op) => of_fleet(&op.agent.fleet),
             Self::RollAgents(op) => {
                 op.agents.len() + op.agents.first().map_or(0, |it| of_fleet(&it.agent.fleet))
             }

@@ -2,7 +2,9 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{FleetName, GrantName, Timestamp, TokenId};
+use fleet_types::{FleetName, GrantName, Timestamp, TokenId, limits::INVITATION_DAYS};
+
+use super::{GrantLogin, LoginSession};
 
 /// The rights of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,28 @@ impl GrantRole {
     }
 }
 
+/// A right that no role except admin includes, so that no grant gains it by an upgrade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Right {
+    /// Reads the conversations of guests, takes them over, and blocks and erases guests.
+    Conversations,
+    /// Edits the persona, the apology, the audience and the tokens of bots.
+    Edit,
+}
+
+impl Right {
+    /// All rights.
+    pub const ALL: [Self; 2] = [Self::Conversations, Self::Edit];
+
+    /// Returns the name of the right, as people type it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Conversations => "conversations",
+            Self::Edit => "edit",
+        }
+    }
+}
+
 /// A grant. The state stores only a hash of its token's secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -50,6 +74,12 @@ pub struct Grant {
     pub secret_sha256: [u8; 32],
     /// The holder's rights.
     pub role: GrantRole,
+    /// Rights beyond the role, sorted.
+    pub may: Vec<Right>,
+    /// SHA-256 of the invitation's secret. Equals `secret_sha256` until the invitation is accepted.
+    pub invitation_sha256: Option<[u8; 32]>,
+    /// The people who log in at the provider. Only their sessions count then, and no token.
+    pub login: Option<GrantLogin>,
     /// Fleets to which the rights are limited, sorted by name; empty for the whole cluster.
     pub fleets: Vec<FleetName>,
     /// Time at which the grant expires; none for never.
@@ -59,6 +89,17 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Returns the session with a hash of its secret, even if the session has ended.
+    pub fn session(&self, secret_sha256: &[u8; 32]) -> Option<&LoginSession> {
+        self.login.as_ref()?.sessions.iter().find(|it| it.secret_sha256 == *secret_sha256)
+    }
+
+    /// Returns the time until which the invitation can be accepted; none unless it is open.
+    pub fn invited_until(&self) -> Option<Timestamp> {
+        let is_open = self.invitation_sha256 == Some(self.secret_sha256);
+        is_open.then(|| self.created.plus_ms(INVITATION_DAYS * 24 * 3_600 * 1_000))
+    }
+
     /// Returns whether the grant has expired at the time `now`.
     pub fn has_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|expires| expires <= now)

@@ -29,6 +29,8 @@ mod rollout;
 mod route_options;
 mod schedule;
 mod secret;
+mod setup;
+mod site;
 mod spec_fields;
 mod streak;
 mod tally;
@@ -52,7 +54,7 @@ pub use cluster::{Cluster, Compatibility, MovePolicy, MoveRule, PlacementPolicy,
 pub(crate) use event::EventGroup;
 pub use event::{Cause, Event, EventKind, Outage, RoleCause};
 pub use fleet::{Fleet, Wants};
-pub use grant::{Grant, GrantRole};
+pub use grant::{Grant, GrantRole, Right};
 pub use health::{Condition, ConditionKind, Health, Phase, Standing};
 pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};
 pub use models::{ModelApi, ModelRoute, Models, Provider};
@@ -73,6 +75,8 @@ pub use rollout::{Edits, Rollout, Rollouts};
 pub use route_options::{RouteOptions, allows_model, split_fallback};
 pub use schedule::{Schedule, ScheduleKey, ScheduleTerms};
 pub use secret::{Secret, SecretValue};
+pub use setup::Setup;
+pub use site::{GrantLogin, LoginSession, LoginSubject, SitePart, SiteValue};
 pub(crate) use spec_fields::FieldCost;
 pub use streak::Streak;
 pub use tally::{Tally, UsageLine};
@@ -80,7 +84,7 @@ pub use task::{
     Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState, TaskTerms,
     TaskText, TextKey,
 };
-pub use tenancy::{PurgeStage, Tenancy};
+pub use tenancy::{PurgeStage, Suspension, Tenancy};
 pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
 pub use webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate};
@@ -142,6 +146,8 @@ pub enum Key {
     WebhookCounts(AgentId),
     /// The facts about the name of a fleet.
     Tenancy(FleetName),
+    /// A part of the domain's settings.
+    Site(SitePart),
 }
 
 /// A record of any type, which is the unit of storage and of snapshots.
@@ -198,6 +204,8 @@ pub enum Record {
     WebhookCounts(AgentId, Box<WebhookCounts>),
     /// The facts about the name of a fleet.
     Tenancy(Tenancy),
+    /// A part of the domain's settings.
+    Site(SiteValue),
 }
 
 impl Record {
@@ -205,6 +213,7 @@ impl Record {
     pub fn key(&self) -> Key {
         match self {
             Self::Cluster(_) => Key::Cluster,
+            Self::Site(value) => Key::Site(value.part),
             Self::Backups(_) => Key::Backups,
             Self::Notifier(notifier) => Key::Notifier(notifier.name.clone()),
             Self::Task(task) => Key::Task(task.id),

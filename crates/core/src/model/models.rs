@@ -9,8 +9,9 @@ use super::{AgentDefaults, Bounds, Prices, Quota};
 use crate::{
     model::AgentSpec,
     rules::{
-        RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS, RULES_OF_MODELS,
-        RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if,
+        RULES_OF_ALLOWED_HOSTS, RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS,
+        RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES, RULES_OF_ROUTE_OPTIONS,
+        RULES_OF_TASKS, needed_if,
     },
 };
 
@@ -23,6 +24,8 @@ pub enum ModelApi {
     Anthropic,
     /// The format of Gemini.
     Gemini,
+    /// Any HTTP API. Such a plain route has no models, and counts no tokens.
+    Http,
 }
 
 /// The server that answers the calls of a route.
@@ -75,6 +78,10 @@ pub struct Models {
     pub defaults: AgentDefaults,
     /// Says whether chats are repeated after a lost reply; none for the cluster's default.
     pub repeats_chats: Option<bool>,
+    /// Code of the currency of prices and budgets, such as `EUR`; may be empty.
+    pub currency: String,
+    /// The way in which the owner reaches the operator; may be empty.
+    pub contact: String,
 }
 
 impl Models {
@@ -84,15 +91,23 @@ impl Models {
             .max(self.quota.min_rules())
             .max(needed_if(self.bounds.is_some(), RULES_OF_BOUNDS))
             .max(needed_if(self.defaults != AgentDefaults::default(), RULES_OF_BOUNDS))
+            .max(needed_if(self.names_hosts(), RULES_OF_ALLOWED_HOSTS))
             .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
             .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
+            .max(needed_if(self.plain_routes().next().is_some(), RULES_OF_PLAIN_ROUTES))
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
             .max(needed_if(self.repeats_chats.is_some(), RULES_OF_CHAT_REPEATS))
+            .max(needed_if(!self.currency.is_empty() || !self.contact.is_empty(), RULES_OF_HOSTING))
     }
 
     /// Returns whether a route has an optional setting.
     pub fn has_route_options(&self) -> bool {
         self.routes.values().any(|route| route.options != RouteOptions::default())
+    }
+
+    /// Returns the routes that lead to any HTTP API, and to no model.
+    pub fn plain_routes(&self) -> impl Iterator<Item = (&RouteName, &ModelRoute)> {
+        self.routes.iter().filter(|(_, route)| route.api == ModelApi::Http)
     }
 
     /// Returns the routes that use a secret.

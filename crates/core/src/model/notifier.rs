@@ -2,13 +2,15 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::{NotifierName, Timestamp};
+use fleet_types::{FleetName, NotifierName, Timestamp};
 
 /// A target of notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notifier {
     /// Name of the notifier.
     pub name: NotifierName,
+    /// The only fleet whose problems the target hears; none for the whole cluster.
+    pub fleet: Option<FleetName>,
     /// Random bytes from which the key of the target is derived.
     pub salt: Vec<u8>,
     /// The encrypted target, because its address is a secret.

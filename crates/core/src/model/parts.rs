@@ -176,9 +176,11 @@ impl Parts for AgentSpec {
             tokens_per_day,
             quota,
             network,
+            allowed_hosts,
             idle,
             description,
             bot,
+            setup,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -203,11 +205,15 @@ impl Parts for AgentSpec {
         chooser.field("spec.model", model, &other.model);
         chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
         offer_quota("spec", quota, &other.quota, chooser);
-        chooser.field("spec.network", network, &other.network);
+        // Network and hosts are one part, because a list limits nothing beside an open network.
+        let mut reach = (*network, allowed_hosts.take());
+        chooser.field("spec.network", &mut reach, &(other.network, other.allowed_hosts.clone()));
+        (*network, *allowed_hosts) = reach;
         chooser.field("spec.idle", idle, &other.idle);
         chooser.field("spec.description", description, &other.description);
         // A bot is one part, because its audience and its channels must fit together.
         chooser.field("spec.bot", bot, &other.bot);
+        chooser.field("spec.setup", setup, &other.setup);
     }
 }
 
@@ -279,6 +285,8 @@ impl Parts for FleetSpec {
             bounds,
             defaults,
             repeats_chats,
+            currency,
+            contact,
         } = models;
         settings.offer(&other.settings, chooser);
         offer_shared(shared, &other.shared, chooser);
@@ -287,7 +295,10 @@ impl Parts for FleetSpec {
         chooser.field("fleet.ports", ports, &other.ports);
         chooser.field("fleet.priority", priority, &other.priority);
         chooser.field("fleet.bounds", bounds, &other.models.bounds);
-        chooser.field("fleet.network", &mut defaults.network, &other.models.defaults.network);
+        let theirs = &other.models.defaults;
+        let mut reach = (defaults.network, defaults.allowed_hosts.take());
+        chooser.field("fleet.network", &mut reach, &(theirs.network, theirs.allowed_hosts.clone()));
+        (defaults.network, defaults.allowed_hosts) = reach;
         chooser.field("fleet.limits", &mut defaults.limits, &other.models.defaults.limits);
         chooser.map("fleet.models", routes, &other.models.routes);
         chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
@@ -295,6 +306,8 @@ impl Parts for FleetSpec {
         chooser.map("fleet.prices", &mut prices.0, &other.models.prices.0);
         chooser.field("fleet.callers", callers, &other.models.callers);
         chooser.field("fleet.chat_repeats", repeats_chats, &other.models.repeats_chats);
+        chooser.field("fleet.currency", currency, &other.models.currency);
+        chooser.field("fleet.contact", contact, &other.models.contact);
     }
 }
 
@@ -325,6 +338,8 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "spec.description",
         "fleet.callers",
         "fleet.chat_repeats",
+        "fleet.currency",
+        "fleet.contact",
         "fleet.bounds",
         "fleet.network",
         "fleet.limits",

@@ -34,7 +34,7 @@ pub struct Rollout {
     pub why: String,
     /// True if the leader has stopped the change, and not an operator.
     pub has_failed: bool,
-    /// True if the change consists only of values of secrets.
+    /// True if the change consists only of values of secrets, and comes from no form.
     pub is_secret: bool,
     /// Number of the change that this change takes back; 0 for none.
     pub undoes: u64,
@@ -44,6 +44,8 @@ pub struct Rollout {
     pub agents: Vec<AgentName>,
     /// Number of agents that the edit concerned.
     pub agent_count: u32,
+    /// The bot whose owner has made this change, or the change that this one undoes.
+    pub form_of: Option<AgentName>,
 }
 
 impl Rollout {
@@ -115,4 +117,7 @@ pub struct Edits {
     pub on_trial: BTreeSet<String>,
     /// Revision at which the present trial began. Exits with earlier definitions do not count.
     pub tried: Revision,
+    /// Digests of the settings that the bot's owner has written. They outlast their changes, so
+    /// that a plan can warn before it overwrites such a setting.
+    pub owner_digests: Vec<String>,
 }

@@ -1,8 +1,8 @@
 //! The facts about the name of a fleet that must outlive the fleet.
 
-use alloc::collections::BTreeSet;
+use alloc::{collections::BTreeSet, string::String};
 
-use fleet_types::{FleetName, NodeId, SecretName};
+use fleet_types::{FleetName, NodeId, SecretName, Timestamp};
 
 /// Stage of the purge of a fleet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +16,18 @@ pub enum PurgeStage {
     Nodes,
 }
 
-/// The record of a name whose fleet has had bounds or was purged.
+/// An admin's order that no agent of a fleet runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Suspension {
+    /// Time of the order.
+    pub since: Timestamp,
+    /// Text for the owner.
+    pub message: String,
+    /// User ids of the agents that start when the suspension ends.
+    pub stopped: BTreeSet<u32>,
+}
+
+/// The record of a name whose fleet has had bounds, or was suspended or purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenancy {
     /// The name. The fleet need not exist.
@@ -35,6 +46,8 @@ pub struct Tenancy {
     pub nodes: BTreeSet<NodeId>,
     /// Name that has the usage of the purged fleet, until a new fleet is created.
     pub billed_as: Option<FleetName>,
+    /// The suspension, which also holds for a new fleet of this name.
+    pub suspension: Option<Suspension>,
 }
 
 impl Tenancy {
@@ -49,6 +62,7 @@ impl Tenancy {
             below_uid: 0,
             nodes: BTreeSet::new(),
             billed_as: None,
+            suspension: None,
         }
     }
 }

@@ -175,6 +175,7 @@ fn numbered(change: &Change, parts: Vec<String>) -> Rollout {
         parts,
         agents: Vec::new(),
         agent_count: 0,
+        form_of: None,
     }
 }
 
@@ -190,6 +191,7 @@ fn with_edits<'a>(fleet: &Fleet, rollouts: &Rollouts, agent: &'a Agent) -> Cow<'
         undo: Some(before.unwrap_or(&agent.spec).clone()),
         on_trial: BTreeSet::new(),
         tried: agent.rolled,
+        owner_digests: Vec::new(),
     };
     if let Some(before) = before.filter(|_| change.state != ChangeState::Done) {
         if before.concerns_process(&agent.spec) {
@@ -461,7 +463,7 @@ fn forget_old_edits(agent: &mut Agent, known: &BTreeSet<u64>) {
     }
     if edits.on_trial.is_empty() {
         agent.before = None;
-        if edits.owners.is_empty() {
+        if edits.owners.is_empty() && edits.owner_digests.is_empty() {
             agent.edits = None;
         }
     }

@@ -154,6 +154,7 @@ fn check_fencing_tokens(state: &State, before: &FencingTokens) -> TestCaseResult
 
 /// Checks that the state still has the configuration and the secrets with which each agent runs.
 fn check_settings(state: &State) -> TestCaseResult {
+    super::hosting::check_suspensions(state)?;
     for agent in state.agents().values() {
         let fleet = &state.fleets()[&agent.id.fleet];
         let rollouts = state.rollouts(fleet);
@@ -218,6 +219,14 @@ fn any_history_leaves_a_sound_state() {
     let histories = proptest::collection::vec(mixed, 1..120);
     let histories = histories.prop_map(|steps| (RULES, [start.clone(), steps].concat()));
     let config = ProptestConfig { cases: 40, ..config };
+    if let Err(failure) = TestRunner::new(config.clone()).run(&histories, run) {
+        panic!("{failure}");
+    }
+    let hosting = (0..super::hosting::KINDS, any::<usize>());
+    let mixed =
+        prop_oneof![step(), hosting.prop_map(|(kind, which)| Step::Hosting { kind, which })];
+    let histories = proptest::collection::vec(mixed, 1..120);
+    let histories = histories.prop_map(|steps| (RULES, [start.clone(), steps].concat()));
     if let Err(failure) = TestRunner::new(config.clone()).run(&histories, run) {
         panic!("{failure}");
     }

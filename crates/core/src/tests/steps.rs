@@ -85,10 +85,12 @@ pub(super) enum Step {
     Access { agent: usize },
     Usage { agent: usize, run: u64, input: u64 },
     Notifier { name: u8, change: u8 },
+    Site(u8),
     Webhook { agent: usize, change: u8 },
     Outage { length_ms: u64 },
     Task { kind: u8, which: usize },
     PurgeFleet { name: u8 },
+    Hosting { kind: u8, which: usize },
 }
 
 #[expect(clippy::too_many_lines, reason = "one line a kind of step")]
@@ -168,6 +170,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
+        3 => (0_u8..6).prop_map(Step::Site),
         3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
         2 => (any::<usize>(), 0_u8..4).prop_map(|(agent, change)| Step::Webhook { agent, change }),
     ]
@@ -239,6 +242,26 @@ fn next_of_change(state: &State, fleet: &Fleet, fails: bool, number: usize) -> O
     next_commands(state, &fleet.name, report, reload).pop()
 }
 
+/// Returns a command that opens a session, or sets or removes a part of the domain's settings.
+fn change_of_site(state: &State, change: u8) -> Operation {
+    use crate::{
+        commands::{SetLoginSession, SetSite},
+        model::{LoginSession, SitePart},
+    };
+    let Some(grant) = state.grants().values().next().filter(|_| change > 1) else {
+        let part = SitePart::ALL[usize::from(change % 3)];
+        return Operation::SetSite(SetSite { part, sealed: vec![1; change.into()] });
+    };
+    let session = LoginSession {
+        secret_sha256: [change; 32],
+        person: "ana".into(),
+        expires: Timestamp(u64::MAX),
+        provider: state.site(SitePart::Provider).map_or(fleet_types::Revision(0), |it| it.revision),
+    };
+    let grant_id = grant.id.clone();
+    Operation::SetLoginSession(SetLoginSession { grant: grant.name.clone(), grant_id, session })
+}
+
 /// Returns a command that creates or deletes a notifier, or records a told problem.
 fn change_of_notifier(name: u8, change: u8) -> Operation {
     let name = format!("n{name}").parse().unwrap();
@@ -249,7 +272,14 @@ fn change_of_notifier(name: u8, change: u8) -> Operation {
         0 => Operation::DeleteNotifier(DeleteNotifier { name }),
         1 => Operation::RecordTold(RecordTold { name, salt, told }),
         _ => {
-            let notifier = Notifier { name, salt, sealed: vec![2], created: NOW, told: Vec::new() };
+            let notifier = Notifier {
+                name,
+                fleet: None,
+                salt,
+                sealed: vec![2],
+                created: NOW,
+                told: Vec::new(),
+            };
             Operation::CreateNotifier(CreateNotifier { notifier })
         }
     }
@@ -586,6 +616,12 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 id: format!("{number:012x}").parse().unwrap(),
                 secret_sha256: [7; 32],
                 role: GrantRole::Viewer,
+                login: Some(crate::model::GrantLogin {
+                    subject: crate::model::LoginSubject::Group("staff".into()),
+                    sessions: Vec::new(),
+                }),
+                may: Vec::new(),
+                invitation_sha256: None,
                 fleets: vec![fleet(name)],
                 expires: None,
                 created: Timestamp(0),
@@ -595,10 +631,12 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::RevokeGrant { name } => {
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
         }
+        Step::Site(change) => change_of_site(state, change),
         Step::Notifier { name, change } => change_of_notifier(name, change),
         Step::Webhook { agent: n, change } => change_of_webhooks(state, agent(n)?, change),
         Step::Task { kind, which } => return super::tasks::propose(state, number, kind, which),
         Step::PurgeFleet { name } => return Some(super::bounds::next_of_purge(state, name)),
+        Step::Hosting { kind, which } => super::hosting::propose(state, kind, which)?,
         Step::EndCertificates => Operation::EndCertificates(EndCertificates),
         Step::Compatibility(chats_run_once) => {
             Operation::SetCompatibility(crate::commands::SetCompatibility {

@@ -17,7 +17,7 @@ use fleet_types::{
 use tonic::Status;
 
 use super::{
-    bounds, config_text, files, models,
+    allowed_hosts, bounds, config_text, files, models,
     placement::{self, Stated},
     webhooks,
 };
@@ -204,10 +204,13 @@ fn fleet_definition(
         cost_per_month: super::usage::cost_limit(spec.models.quota.cost_per_month),
         calls_per_minute: spec.models.quota.calls_per_minute,
         prices: super::usage::prices(&spec.models.prices),
-        bounds: spec.models.bounds.map(bounds::show),
+        bounds: spec.models.bounds.as_ref().map(bounds::show),
         network: models::network(spec.models.defaults.network),
+        allowed_hosts: spec.models.defaults.allowed_hosts.as_ref().map(allowed_hosts::show),
         limits: bounds::default_limits(spec.models.defaults.limits),
         chat_repeats: v1::ChatRepeats::from(spec.models.repeats_chats).into(),
+        currency: spec.models.currency.clone(),
+        contact: spec.models.contact.clone(),
         callers: spec.models.callers.iter().map(ToString::to_string).collect(),
         values_hidden: false,
         environment: shared.iter().flat_map(|bundle| &bundle.environment).cloned().collect(),
@@ -402,9 +405,11 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         cost_per_month: super::usage::cost_limit(spec.quota.cost_per_month),
         calls_per_minute: spec.quota.calls_per_minute,
         network: models::network(spec.network),
+        allowed_hosts: spec.allowed_hosts.as_ref().map(allowed_hosts::show),
         idle: placement::idle(spec.idle).into(),
         description: spec.description.clone(),
         bot: spec.bot.as_deref().map(super::bots::bot),
+        setup: spec.setup.as_deref().map(super::setup::show),
     }
 }
 
@@ -513,6 +518,8 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
     let pending_fields = super::change::pending_fields(state, agent);
     v1::Agent {
         sleep_obstacle: String::new(),
+        features: Vec::new(),
+        owner_edited_keys: super::hosting::owner_edited_keys(agent),
         webhooks: None,
         home_replacement: None,
         condition: None,
@@ -534,6 +541,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         double_run: String::new(),
         channels: Vec::new(),
         missing_tuning: Vec::new(),
+        refused_hosts: Vec::new(),
         model_properties: None,
         own_config_keys: Vec::new(),
         config_notice: String::new(),
@@ -547,6 +555,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
             .then(|| bounds::spec_of(state, agent, &agent.spec)),
         pending_fields,
         has_no_probe: false,
+        extra_start_seconds: 0,
         values_hidden: false,
         from_fleet: None,
         load: None,
@@ -647,7 +656,8 @@ pub fn parse_agent_spec(
         ..placement::parse_wants("agent.spec", &Stated::from(&spec))?
     };
     let secret_environment = parse_secret_environment(&spec)?;
-    let public_paths = parse_public_paths(&spec.public_paths, ports)?;
+    let public_paths = webhooks::parse_public_paths(&spec.public_paths, ports)?;
+    let hosts = spec.allowed_hosts.as_ref();
     Ok(core::AgentSpec {
         runtime,
         quota: super::usage::parse_agent_quota(&spec)?,
@@ -660,9 +670,11 @@ pub fn parse_agent_spec(
         shared: core::model::Shared::default(),
         model: models::parse_model(&spec.model)?,
         tokens_per_day: spec.tokens_per_day,
-        network: models::parse_network("agent.spec.network", spec.network)?,
+        network: allowed_hosts::parse_network("agent.spec", spec.network, hosts)?,
+        allowed_hosts: allowed_hosts::parse("agent.spec", hosts)?,
         idle: placement::parse_idle(spec.idle)?,
         description: super::tasks::parse_description(&spec.description)?,
+        setup: spec.setup.map(super::setup::parse).transpose()?,
         bot: spec.bot.map(super::bots::parse).transpose()?.map(Box::new),
         public_paths,
         stored_paths: webhooks::parse_stored_paths(&spec.stored_paths)?,
@@ -733,27 +745,6 @@ fn parse_secret_environment(spec: &v1::AgentSpec) -> Result<Box<[(String, Secret
         Ok((variable.clone(), name))
     };
     spec.secret_environment.iter().map(parse).collect()
-}
-
-/// Reads the paths that an agent offers to callers outside the cluster.
-fn parse_public_paths(
-    paths: &BTreeMap<String, u32>,
-    ports: u16,
-) -> Result<Box<[(String, u16)]>, Status> {
-    let field = "agent.spec.public_paths";
-    check_words(field, paths.keys())?;
-    let parse = |(path, port): (&String, &u32)| {
-        let invalid = |why: String| invalid_field("PATH_INVALID", field, path, why);
-        webhooks::check_path(field, path)?;
-        match u16::try_from(*port).ok().filter(|port| *port < ports) {
-            Some(port) => Ok((path.clone(), port)),
-            None => Err(invalid(format!(
-                "port {port} is too large: the agent has {ports} ports, from 0 to {}",
-                ports - 1
-            ))),
-        }
-    };
-    paths.iter().map(parse).collect()
 }
 
 pub(super) fn check_words<'a>(

@@ -3,6 +3,7 @@
 //! [`storage`] converts to and from the disk format, [`api`] to and from the public API, and
 //! [`host`] to and from the messages of the agent hosts.
 
+mod allowed_hosts;
 pub mod api;
 pub mod bots;
 pub mod bounds;
@@ -13,10 +14,12 @@ mod config_text;
 pub mod files;
 pub mod health;
 pub mod host;
+pub mod hosting;
 pub mod models;
 mod open_ports;
 pub mod placement;
 pub mod route_options;
+pub mod setup;
 pub mod storage;
 pub mod tasks;
 pub mod usage;

@@ -24,6 +24,7 @@ pub fn api(api: ModelApi) -> Api {
         ModelApi::OpenAi => Api::Openai,
         ModelApi::Anthropic => Api::Anthropic,
         ModelApi::Gemini => Api::Gemini,
+        ModelApi::Http => Api::Http,
     }
 }
 
@@ -34,6 +35,7 @@ pub fn api_name(api: Api) -> &'static str {
         Api::Openai => "openai",
         Api::Anthropic => "anthropic",
         Api::Gemini => "gemini",
+        Api::Http => "http",
     }
 }
 
@@ -56,8 +58,8 @@ pub fn routes(models: &Models) -> BTreeMap<String, v1::ModelRoute> {
     models.routes.iter().map(|(name, route)| (name.to_string(), show(route))).collect()
 }
 
-/// Returns the mistake in the base address of a provider, if it has one.
-pub(super) fn url_mistake(url: &str) -> Option<String> {
+/// Returns the mistake in the address of a server, if it has one.
+fn address_mistake(url: &str) -> Option<String> {
     if url.len() > ROUTE_TEXT_BYTES_MAX {
         return Some(format!(
             "has {} bytes; at most {ROUTE_TEXT_BYTES_MAX} are possible",
@@ -76,9 +78,17 @@ pub(super) fn url_mistake(url: &str) -> Option<String> {
             && uri.host().is_some_and(|host| !host.is_empty())
             && (after_host == Some("") || uri.port_u16().is_some_and(|port| port > 0))
     };
-    let Some(uri) = url.parse::<Uri>().ok().filter(is_web) else {
-        return Some(format!("{url:?} is no address: write one like https://api.openai.com/v1"));
-    };
+    let is_address = url.parse::<Uri>().is_ok_and(|uri| is_web(&uri));
+    (!is_address)
+        .then(|| format!("{url:?} is no address: write one like https://api.openai.com/v1"))
+}
+
+/// Returns the mistake in the base address of a provider, if it has one.
+pub(super) fn url_mistake(url: &str) -> Option<String> {
+    if let Some(mistake) = address_mistake(url) {
+        return Some(mistake);
+    }
+    let uri: Uri = url.parse().ok()?;
     let path = uri.path().trim_end_matches('/');
     CALL_PATHS.iter().any(|end| path.ends_with(end)).then(|| {
         format!(
@@ -99,11 +109,13 @@ pub fn parse_route(field: &str, route: &v1::ModelRoute) -> Result<ModelRoute, St
         Api::Openai => ModelApi::OpenAi,
         Api::Anthropic => ModelApi::Anthropic,
         Api::Gemini => ModelApi::Gemini,
+        Api::Http => ModelApi::Http,
         Api::Unspecified => {
-            let why = "name the format of the calls: openai, anthropic or gemini";
+            let why = "name the format of the calls: openai, anthropic, gemini or http";
             return Err(invalid("api", &route.api.to_string(), why.into()));
         }
     };
+    let mistake = if api == ModelApi::Http { address_mistake } else { url_mistake };
     let provider = match (route.url.as_str(), route.target_agent.as_str()) {
         (url, agent) if url.is_empty() == agent.is_empty() => {
             return Err(invalid("url", "", "state either a url or an agent".into()));
@@ -112,7 +124,7 @@ pub fn parse_route(field: &str, route: &v1::ModelRoute) -> Result<ModelRoute, St
             agent.parse().map_err(|error| invalid("target_agent", agent, format!("{error}")))?,
         ),
         // The error lacks the value, because an address that is not valid may have a key.
-        (url, _) => match url_mistake(url) {
+        (url, _) => match mistake(url) {
             Some(why) => return Err(invalid("url", "", why)),
             None => Provider::Url(url.to_owned()),
         },
@@ -155,10 +167,12 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
         tokens_per_day: fleet.tokens_per_day,
         quota: super::usage::parse_fleet_quota(fleet)?,
         prices: super::usage::parse_prices(&fleet.prices)?,
-        bounds: fleet.bounds.map(super::bounds::parse).transpose()?,
+        bounds: fleet.bounds.as_ref().map(super::bounds::parse).transpose()?,
         defaults: super::bounds::parse_defaults(fleet)?,
         callers,
         repeats_chats: crate::v1::ChatRepeats::parse("fleet.chat_repeats", fleet.chat_repeats)?,
+        currency: super::hosting::parse_currency(&fleet.currency)?,
+        contact: super::hosting::parse_notice("fleet.contact", &fleet.contact)?,
     })
 }
 

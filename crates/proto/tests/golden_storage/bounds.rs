@@ -16,6 +16,7 @@ pub fn record() -> Record {
         purge: 3,
         below_uid: 4,
         nodes: [NodeId(5)].into(),
+        suspension: None,
         billed_as: "shop-purged-3".parse().ok(),
     })
 }
@@ -29,13 +30,14 @@ pub fn operations() -> Vec<Op> {
         disk_bytes: 4,
         priority: -5,
         network,
+        allowed_hosts: None,
         waiting_tasks: 6,
     };
-    let defaults = AgentDefaults { network, limits: super::spec().limits };
+    let defaults = AgentDefaults { network, allowed_hosts: None, limits: super::spec().limits };
     let of_fleets = super::operations().into_iter().filter_map(|mut operation| {
         match &mut operation {
-            Op::CreateFleet(create) => create.models.bounds = Some(bounds),
-            Op::ChangeFleet(change) => change.models.defaults = defaults,
+            Op::CreateFleet(create) => create.models.bounds = Some(bounds.clone()),
+            Op::ChangeFleet(change) => change.models.defaults = defaults.clone(),
             _ => return None,
         }
         Some(operation)

@@ -10,6 +10,7 @@ use fleet_types::{Revision, Timestamp};
 
 fn rollouts(undo: core::FleetDefinition) -> Rollouts {
     let change = |number, state| Rollout {
+        form_of: None,
         number,
         since: Revision(6),
         begun: Timestamp(9),
@@ -51,6 +52,7 @@ pub(super) fn records() -> Vec<Record> {
                 undo: Some(Arc::new(super::spec())),
                 on_trial: ["spec.command".into()].into(),
                 tried: Revision(5),
+                owner_digests: Vec::new(),
             }));
             Some(Record::Agent(agent))
         }

@@ -17,12 +17,15 @@ use fleet_types::{Day, Timestamp};
 
 use super::{agent, spec};
 
-fn grant() -> Grant {
+pub fn grant() -> Grant {
     Grant {
         name: "app".parse().unwrap(),
         id: "0123456789ab".parse().unwrap(),
         secret_sha256: [7; 32],
+        login: None,
         role: GrantRole::Deployer,
+        may: Vec::new(),
+        invitation_sha256: None,
         fleets: vec!["shop".parse().unwrap()],
         expires: Some(Timestamp(99)),
         created: Timestamp(5),
@@ -65,6 +68,7 @@ fn notifier() -> Notifier {
     let (reason, subject, title) = ("NODE_FENCED".into(), "nodes/5".into(), "n2 is lost".into());
     Notifier {
         name: "phone".parse().unwrap(),
+        fleet: None,
         salt: vec![5; 32],
         sealed: vec![6; 20],
         created: Timestamp(7),

@@ -1,12 +1,12 @@
 //! Conversions of grants and of the audit to and from their stored form.
 
 use fleet_core::{
-    commands::CreateGrant,
+    commands::{AcceptInvitation, CreateGrant},
     model::{AuditEntry, AuditNote, Grant},
 };
 use fleet_types::{FleetName, Timestamp};
 
-use super::{Result, get_grant_role, hash, need, parse, put_grant_role};
+use super::{Result, get_grant_role, get_right, hash, need, parse, put_grant_role, put_right};
 use crate::storage as wire;
 
 fn get_fleets(fleets: &[String]) -> Result<Vec<FleetName>> {
@@ -18,7 +18,10 @@ pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
         name: grant.name.to_string(),
         id: grant.id.to_string(),
         secret_sha256: grant.secret_sha256.to_vec(),
+        login: grant.login.as_ref().map(super::site::put_login),
         role: put_grant_role(grant.role),
+        may: grant.may.iter().copied().map(put_right).collect(),
+        invitation_sha256: grant.invitation_sha256.map(Vec::from).unwrap_or_default(),
         fleets: grant.fleets.iter().map(ToString::to_string).collect(),
         expires_ms: grant.expires.map_or(0, |at| at.0),
         created_ms: grant.created.0,
@@ -26,11 +29,15 @@ pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
 }
 
 pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
+    let invitation = &grant.invitation_sha256;
     Ok(Grant {
         name: parse("grant", &grant.name)?,
         id: parse("grant id", &grant.id)?,
         secret_sha256: hash(&grant.secret_sha256)?,
+        login: grant.login.clone().map(super::site::get_login).transpose()?,
         role: get_grant_role(grant.role)?,
+        may: grant.may.iter().copied().map(get_right).collect::<Result<_>>()?,
+        invitation_sha256: (!invitation.is_empty()).then(|| hash(invitation)).transpose()?,
         fleets: get_fleets(&grant.fleets)?,
         expires: (grant.expires_ms > 0).then_some(Timestamp(grant.expires_ms)),
         created: Timestamp(grant.created_ms),
@@ -43,6 +50,22 @@ pub(super) fn put_create_grant(create: &CreateGrant) -> wire::CreateGrant {
 
 pub(super) fn get_create_grant(create: wire::CreateGrant) -> Result<CreateGrant> {
     Ok(CreateGrant { grant: get_grant(&need("grant", create.grant)?)?, ttl_ms: create.ttl_ms })
+}
+
+pub(super) fn put_accept(accept: &AcceptInvitation) -> wire::AcceptInvitation {
+    wire::AcceptInvitation {
+        name: accept.name.to_string(),
+        id: accept.id.to_string(),
+        secret_sha256: accept.secret_sha256.to_vec(),
+    }
+}
+
+pub(super) fn get_accept(accept: &wire::AcceptInvitation) -> Result<AcceptInvitation> {
+    Ok(AcceptInvitation {
+        name: parse("grant", &accept.name)?,
+        id: parse("grant id", &accept.id)?,
+        secret_sha256: hash(&accept.secret_sha256)?,
+    })
 }
 
 pub(super) fn put_note(note: &AuditNote) -> wire::AuditNote {

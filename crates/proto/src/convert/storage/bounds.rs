@@ -2,9 +2,9 @@
 
 use fleet_core::{
     commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet},
-    model::{AgentDefaults, Bounds, Tenancy},
+    model::{AgentDefaults, Bounds, Suspension, Tenancy},
 };
-use fleet_types::{Epoch, NodeId, ResourceLimits};
+use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Timestamp};
 
 use super::{Result, get_network, get_purge_stage, parse, put_network, put_purge_stage};
 use crate::storage as wire;
@@ -27,19 +27,32 @@ pub(super) fn get_limits(limits: Option<wire::ResourceLimits>) -> ResourceLimits
     ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes }
 }
 
-pub(super) fn put_defaults(defaults: AgentDefaults) -> Option<wire::AgentDefaults> {
-    (defaults != AgentDefaults::default()).then(|| wire::AgentDefaults {
+pub(super) fn put_hosts(hosts: &HostList) -> wire::HostList {
+    wire::HostList { hosts: hosts.texts() }
+}
+
+pub(super) fn get_hosts(list: Option<wire::HostList>) -> Result<Option<HostList>> {
+    list.map(|it| it.hosts.iter().map(|host| parse("allowed host", host)).collect()).transpose()
+}
+
+pub(super) fn put_defaults(defaults: &AgentDefaults) -> Option<wire::AgentDefaults> {
+    (*defaults != AgentDefaults::default()).then(|| wire::AgentDefaults {
         network: put_network(defaults.network),
+        allowed_hosts: defaults.allowed_hosts.as_ref().map(put_hosts),
         limits: Some(put_limits(defaults.limits)),
     })
 }
 
 pub(super) fn get_defaults(defaults: Option<wire::AgentDefaults>) -> Result<AgentDefaults> {
-    let wire::AgentDefaults { network, limits } = defaults.unwrap_or_default();
-    Ok(AgentDefaults { network: get_network(network)?, limits: get_limits(limits) })
+    let wire::AgentDefaults { network, allowed_hosts, limits } = defaults.unwrap_or_default();
+    Ok(AgentDefaults {
+        network: get_network(network)?,
+        allowed_hosts: get_hosts(allowed_hosts)?,
+        limits: get_limits(limits),
+    })
 }
 
-pub(super) fn put_bounds(bounds: Bounds) -> wire::Bounds {
+pub(super) fn put_bounds(bounds: &Bounds) -> wire::Bounds {
     wire::Bounds {
         agents: bounds.agents,
         memory_bytes: bounds.memory_bytes,
@@ -47,6 +60,7 @@ pub(super) fn put_bounds(bounds: Bounds) -> wire::Bounds {
         disk_bytes: bounds.disk_bytes,
         priority: bounds.priority,
         network: put_network(bounds.network),
+        allowed_hosts: bounds.allowed_hosts.as_ref().map(put_hosts),
         waiting_tasks: bounds.waiting_tasks,
     }
 }
@@ -59,6 +73,7 @@ pub(super) fn get_bounds(bounds: wire::Bounds) -> Result<Bounds> {
         disk_bytes: bounds.disk_bytes,
         priority: bounds.priority,
         network: get_network(bounds.network)?,
+        allowed_hosts: get_hosts(bounds.allowed_hosts)?,
         waiting_tasks: bounds.waiting_tasks,
     })
 }
@@ -72,6 +87,11 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
         nodes: tenancy.nodes.iter().map(|node| node.0).collect(),
+        suspension: tenancy.suspension.as_ref().map(|it| wire::Suspension {
+            since_ms: it.since.0,
+            message: it.message.clone(),
+            stopped: it.stopped.iter().copied().collect(),
+        }),
         billed_as: tenancy.billed_as.as_ref().map(ToString::to_string).unwrap_or_default(),
     }
 }
@@ -86,6 +106,11 @@ pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
         nodes: tenancy.nodes.into_iter().map(NodeId).collect(),
+        suspension: tenancy.suspension.map(|it| Suspension {
+            since: Timestamp(it.since_ms),
+            message: it.message,
+            stopped: it.stopped.into_iter().collect(),
+        }),
         billed_as: billed_as.map(|name| parse("fleet", name)).transpose()?,
     })
 }

@@ -21,6 +21,38 @@ fn put_secret_ref(fleet: &FleetName, name: &SecretName) -> wire::SecretRef {
     wire::SecretRef { fleet: fleet.to_string(), name: name.to_string() }
 }
 
+fn put_edit_bot(edit: &core::commands::EditBot) -> wire::EditBot {
+    wire::EditBot {
+        agent: edit.agent.to_string(),
+        stated: edit.stated.0,
+        bot: Some(super::bots::put_bot(&edit.bot)),
+        secrets: edit.secrets.iter().map(put_set_secret).collect(),
+        owner_digests: edit.owner_digests.clone(),
+    }
+}
+
+fn get_edit_bot(edit: wire::EditBot) -> Result<core::commands::EditBot> {
+    Ok(core::commands::EditBot {
+        agent: parse("agent", &edit.agent)?,
+        stated: Revision(edit.stated),
+        bot: Box::new(super::bots::get_bot(need("bot", edit.bot)?)?),
+        secrets: edit.secrets.into_iter().map(get_set_secret).collect::<Result<_>>()?,
+        owner_digests: edit.owner_digests,
+    })
+}
+
+fn put_set_secret(o: &core::SetSecret) -> wire::SetSecret {
+    wire::SetSecret {
+        secret: Some(put_secret_ref(&o.fleet, &o.name)),
+        version: o.version,
+        salt: o.salt.clone(),
+        sealed: o.sealed.clone(),
+        is_stored: o.is_stored,
+        trial_ms: o.trial_ms,
+        at_once: o.at_once.into(),
+    }
+}
+
 fn get_set_secret(o: wire::SetSecret) -> Result<core::SetSecret> {
     let secret = need("secret", o.secret)?;
     Ok(core::SetSecret {
@@ -185,15 +217,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::ChangeFleet(o) => Wire::ChangeFleet(put_change_fleet(o)),
         Op::RollAgents(o) => Wire::RollAgents(put_roll_agents(o)),
         Op::SteerChange(o) => Wire::SteerChange(put_steer_change(o)),
-        Op::SetSecret(o) => Wire::SetSecret(wire::SetSecret {
-            secret: Some(put_secret_ref(&o.fleet, &o.name)),
-            version: o.version,
-            salt: o.salt.clone(),
-            sealed: o.sealed.clone(),
-            is_stored: o.is_stored,
-            trial_ms: o.trial_ms,
-            at_once: o.at_once.into(),
-        }),
+        Op::SetSecret(o) => Wire::SetSecret(put_set_secret(o)),
         Op::DeleteSecret(o) => Wire::DeleteSecret(put_secret_ref(&o.fleet, &o.name)),
         Op::StoreBundles(o) => Wire::StoreBundles(wire::StoreBundles {
             bundles: o.bundles.iter().map(bundles::put_bundle).collect(),
@@ -209,6 +233,8 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::AdvanceReplacement(o) => Wire::AdvanceReplacement(super::replacements::put_advance(o)),
         Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
+        Op::SetSite(o) => Wire::SetSite(site::put_set(o)),
+        Op::SetLoginSession(o) => Wire::SetLoginSession(site::put_set_session(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
         Op::SubmitTasks(o) => Wire::SubmitTasks(tasks::put_submit(o)),
         Op::StartAttempt(o) => Wire::StartAttempt(tasks::put_start(o)),
@@ -223,6 +249,12 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::StoreWebhook(o) => Wire::StoreWebhook(super::webhooks::put_store(o)),
         Op::RemoveWebhook(o) => Wire::RemoveWebhook(super::webhooks::put_remove(o)),
         Op::PurgeFleet(o) => Wire::PurgeFleet(super::bounds::put_purge(o)),
+        Op::AcceptInvitation(o) => Wire::AcceptInvitation(super::access::put_accept(o)),
+        Op::EditBot(o) => Wire::EditBot(put_edit_bot(o)),
+        Op::SetSuspension(o) => Wire::SetSuspension(wire::SetSuspension {
+            fleet: o.fleet.to_string(),
+            message: o.message.clone(),
+        }),
         Op::ContinuePurge(o) => Wire::ContinuePurge(o.fleet.to_string()),
         Op::ConfirmFleetPurged(o) => Wire::ConfirmFleetPurged(super::bounds::put_confirm(o)),
         Op::CountWebhooks(o) => Wire::CountWebhooks(super::webhooks::put_failures(o)),
@@ -642,6 +674,8 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::AdvanceReplacement(o) => Op::AdvanceReplacement(super::replacements::get_advance(o)?),
         Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
+        Wire::SetSite(o) => Op::SetSite(site::get_set(o)?),
+        Wire::SetLoginSession(o) => Op::SetLoginSession(site::get_set_session(o)?),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),
         Wire::SubmitTasks(o) => Op::SubmitTasks(tasks::get_submit(o)?),
         Wire::StartAttempt(o) => Op::StartAttempt(tasks::get_start(&o)?),
@@ -664,6 +698,12 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::StoreWebhook(o) => Op::StoreWebhook(super::webhooks::get_store(o)?),
         Wire::RemoveWebhook(o) => Op::RemoveWebhook(super::webhooks::get_remove(o)?),
         Wire::PurgeFleet(o) => Op::PurgeFleet(super::bounds::get_purge(&o)?),
+        Wire::AcceptInvitation(o) => Op::AcceptInvitation(super::access::get_accept(&o)?),
+        Wire::EditBot(o) => Op::EditBot(get_edit_bot(o)?),
+        Wire::SetSuspension(o) => Op::SetSuspension(core::commands::SetSuspension {
+            fleet: parse("fleet", &o.fleet)?,
+            message: o.message,
+        }),
         Wire::ContinuePurge(o) => Op::ContinuePurge(super::bounds::get_continue(&o)?),
         Wire::ConfirmFleetPurged(o) => Op::ConfirmFleetPurged(super::bounds::get_confirm(&o)?),
         Wire::CountWebhooks(o) => Op::CountWebhooks(super::webhooks::get_failures(o)?),

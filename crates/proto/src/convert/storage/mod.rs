@@ -21,6 +21,7 @@ mod replacements;
 mod reseal;
 mod rollouts;
 mod route_options;
+mod site;
 mod tasks;
 mod usage;
 mod webhooks;
@@ -102,6 +103,8 @@ macro_rules! coded {
 
 coded!(put_audience, get_audience, Audience, "audience",
     0 => Audience::Me, 1 => Audience::Invited, 2 => Audience::Everyone);
+coded!(put_right, get_right, core::model::Right, "right",
+    1 => core::model::Right::Conversations, 2 => core::model::Right::Edit);
 coded!(put_role, get_role, core::Role, "role", 1 => core::Role::Voter, 2 => core::Role::Worker);
 coded!(put_status, get_status, core::NodeStatus, "node status",
     1 => core::NodeStatus::Joining, 2 => core::NodeStatus::Active, 3 => core::NodeStatus::Fenced);
@@ -172,7 +175,7 @@ coded!(put_grant_role, get_grant_role, core::model::GrantRole, "role of a grant"
     5 => core::model::GrantRole::Admin, 6 => core::model::GrantRole::Owner);
 coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
     1 => core::model::ModelApi::OpenAi, 2 => core::model::ModelApi::Anthropic,
-    3 => core::model::ModelApi::Gemini);
+    3 => core::model::ModelApi::Gemini, 4 => core::model::ModelApi::Http);
 coded!(put_network, get_network, core::model::Network, "network",
     0 => core::model::Network::All, 1 => core::model::Network::Internet,
     2 => core::model::Network::Local);

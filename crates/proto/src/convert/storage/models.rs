@@ -40,10 +40,12 @@ pub(super) fn put_models(models: &Models) -> Option<wire::Models> {
         routes: models.routes.iter().map(|(name, it)| (name.to_string(), put_route(it))).collect(),
         tokens_per_day: models.tokens_per_day,
         quota: usage::put_quota(models.quota),
-        bounds: models.bounds.map(super::bounds::put_bounds),
-        defaults: super::bounds::put_defaults(models.defaults),
+        bounds: models.bounds.as_ref().map(super::bounds::put_bounds),
+        defaults: super::bounds::put_defaults(&models.defaults),
         prices: usage::put_prices(&models.prices),
         repeats_chats: models.repeats_chats,
+        currency: models.currency.clone(),
+        contact: models.contact.clone(),
         callers: models.callers.iter().map(ToString::to_string).collect(),
     })
 }
@@ -58,6 +60,8 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         bounds,
         defaults,
         repeats_chats,
+        currency,
+        contact,
     } = models.unwrap_or_default();
     let callers = callers.iter().map(|name| parse("fleet", name)).collect::<Result<_>>()?;
     let routes = routes.into_iter().map(|(name, it)| Ok((parse("route", &name)?, get_route(it)?)));
@@ -68,6 +72,8 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         bounds: bounds.map(super::bounds::get_bounds).transpose()?,
         defaults: super::bounds::get_defaults(defaults)?,
         prices: usage::get_prices(prices),
+        currency,
+        contact,
         callers,
         repeats_chats,
     })

@@ -23,6 +23,7 @@ fn put_told(told: &[ToldProblem]) -> Vec<wire::ToldProblem> {
 pub(super) fn put_notifier(notifier: &Notifier) -> wire::NotifierRecord {
     wire::NotifierRecord {
         name: notifier.name.to_string(),
+        fleet: notifier.fleet.as_ref().map(ToString::to_string).unwrap_or_default(),
         salt: notifier.salt.clone(),
         sealed: notifier.sealed.clone(),
         created_ms: notifier.created.0,
@@ -40,6 +41,7 @@ pub(super) fn get_notifier(record: wire::NotifierRecord) -> Result<Notifier> {
     };
     Ok(Notifier {
         name: parse("notifier", &record.name)?,
+        fleet: (!record.fleet.is_empty()).then(|| parse("fleet", &record.fleet)).transpose()?,
         salt: record.salt,
         sealed: record.sealed,
         created: Timestamp(record.created_ms),

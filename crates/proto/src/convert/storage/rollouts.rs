@@ -43,6 +43,7 @@ fn put_rollout(change: &Rollout) -> wire::Rollout {
         is_secret: change.is_secret,
         undoes: change.undoes,
         parts: change.parts.clone(),
+        form_of: change.form_of.as_ref().map(ToString::to_string).unwrap_or_default(),
         agents: change.agents.iter().map(ToString::to_string).collect(),
         agent_count: change.agent_count,
     }
@@ -62,6 +63,9 @@ fn get_rollout(change: wire::Rollout) -> Result<Rollout> {
         is_secret: change.is_secret,
         undoes: change.undoes,
         parts: change.parts,
+        form_of: (!change.form_of.is_empty())
+            .then(|| parse("agent", &change.form_of))
+            .transpose()?,
         agents: change.agents.iter().map(|name| parse("agent", name)).collect::<Result<_>>()?,
         agent_count: change.agent_count,
     })
@@ -92,6 +96,7 @@ pub(super) fn put_edits(edits: &Edits) -> wire::Edits {
         undo: edits.undo.as_deref().map(put_spec),
         on_trial: edits.on_trial.iter().cloned().collect(),
         tried: edits.tried.0,
+        owner_digests: edits.owner_digests.clone(),
     }
 }
 
@@ -101,5 +106,6 @@ pub(super) fn get_edits(edits: wire::Edits) -> Result<Box<Edits>> {
         undo: some_spec(edits.undo)?,
         on_trial: edits.on_trial.into_iter().collect(),
         tried: Revision(edits.tried),
+        owner_digests: edits.owner_digests,
     }))
 }
