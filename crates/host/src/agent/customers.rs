@@ -433,7 +433,12 @@ impl Task {
         {
             return;
         }
-        let (home, uid, settings) = (PathBuf::from(home(&self.id)), first.uid, settings_of(first));
+        // A change may cause a bot's first start, such as its first token, and needs a trial, too.
+        let is_bot = first.spec.as_ref().is_some_and(|spec| spec.bot.is_some());
+        let needs_trial = is_bot && first.definition > 0;
+        let settings = if needs_trial { String::new() } else { settings_of(first) };
+        let home = PathBuf::from(home(&self.id));
+        let uid = first.uid;
         self.customers.begin(Doing::Reading, async move {
             let read =
                 tokio::task::spawn_blocking(move || Served::read(&home, uid, settings)).await;
