@@ -7,7 +7,7 @@ use fleet_core::{
     model::{Budget, Models, Quota, Spent},
     rules::RULES_OF_BILLS,
 };
-use fleet_proto::{error::invalid_field, v1::BudgetUsage};
+use fleet_proto::{convert::api::timestamp, error::invalid_field, v1::BudgetUsage};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, Money};
 use tonic::Status;
@@ -26,9 +26,15 @@ pub(crate) struct Standing {
 impl Standing {
     /// Returns the budgets as API messages.
     pub(crate) fn show(&self) -> Vec<BudgetUsage> {
+        let today = Day::of(clock::now());
+        let next_period = |budget: &Budget| match budget.is_monthly {
+            true => today.month().next().first_day(),
+            false => Day(today.0 + 1),
+        };
         let show = |budget: &Budget| BudgetUsage {
             setting: budget.key().into(),
             limit: budget.limit,
+            reset_time: Some(timestamp(next_period(budget).start())),
             used: budget.used(&self.spent),
             unpriced_calls: if budget.is_cost {
                 budget.counts(&self.spent).unpriced_calls()

@@ -8,14 +8,14 @@ use fleet_control::auth::{
     secrets::grant_secret,
 };
 use fleet_core::{
-    Operation, Outcome, Role, State,
-    commands::{CreateGrant, EndCertificates, RevokeGrant},
-    model::{Grant, GrantRole},
+    Operation, Outcome, Rejection, Role, State,
+    commands::{AcceptInvitation, CreateGrant, EndCertificates, RevokeGrant},
+    model::{Grant, GrantRole, Right, SitePart},
     rules::RULES_OF_GRANTS,
 };
 use fleet_proto::{
     convert::api::timestamp,
-    error::{invalid_field, status},
+    error::{from_rejection, invalid_field, status},
     resource,
     v1::{
         self, CreateGrantRequest, CreateGrantResponse, EndCertificatesRequest,
@@ -31,7 +31,7 @@ use fleet_types::{
 use sha2::{Digest, Sha256};
 use tonic::{Code, Request, Response, Status};
 
-use super::{Api, paging::Page};
+use super::{Api, domain::people, paging::Page};
 
 /// Lifetime of a grant whose request names none, in seconds. It is 90 days.
 const TTL_S: u64 = 90 * 24 * 3_600;
@@ -49,9 +49,14 @@ fn show_role(role: GrantRole) -> i32 {
 }
 
 fn show(grant: &Grant) -> v1::Grant {
+    let (login_email, login_group) = people::show(grant);
     v1::Grant {
+        login_email,
+        login_group,
         name: format!("grants/{}", grant.name),
         role: show_role(grant.role),
+        may: grant.may.iter().map(|right| right.as_str().into()).collect(),
+        invitation_expire_time: grant.invited_until().map(timestamp),
         fleet_ids: grant.fleets.iter().map(ToString::to_string).collect(),
         expire_time: grant.expires.map(timestamp),
         create_time: Some(timestamp(grant.created)),
@@ -91,6 +96,19 @@ fn parse_fleets(ids: &[String], role: GrantRole) -> Result<Vec<FleetName>, Statu
     Ok(fleets)
 }
 
+fn parse_rights(names: &[String], role: GrantRole) -> Result<Vec<Right>, Status> {
+    if let Some(unknown) =
+        names.iter().find(|name| Right::ALL.iter().all(|it| it.as_str() != *name))
+    {
+        return Err(invalid("may", unknown, "use conversations or edit"));
+    }
+    let takes_rights = matches!(role, GrantRole::Owner | GrantRole::Deployer | GrantRole::Admin);
+    if let Some(name) = names.first().filter(|_| !takes_rights) {
+        return Err(invalid("may", name, "has no effect with this role: use owner or deployer"));
+    }
+    Ok(Right::ALL.into_iter().filter(|it| names.iter().any(|name| name == it.as_str())).collect())
+}
+
 fn parse_ttl_ms(request: &CreateGrantRequest) -> Result<u64, Status> {
     let Some(ttl) = request.ttl else {
         return Ok(if request.never_expires { 0 } else { TTL_S * 1_000 });
@@ -126,6 +144,9 @@ fn parse(
         id,
         secret_sha256: Sha256::digest(secret).into(),
         role,
+        login: people::parse(request)?,
+        may: parse_rights(&request.may, role)?,
+        invitation_sha256: request.invitation.then(|| Sha256::digest(secret).into()),
         fleets: parse_fleets(&request.fleet_ids, role)?,
         expires: None,
         created: Timestamp(0),
@@ -159,7 +180,11 @@ impl GrantService for Api {
         let mut secret = secret_of(&self.secrets.sealing.current(), &id);
         let create = parse(&request, id, &secret)?;
         let name = create.grant.name.clone();
-        self.read_to_commit(|_| ()).await?;
+        let has_provider = self.read_to_commit(|it| it.site(SitePart::Provider).is_some()).await?;
+        if create.grant.login.is_some() && !has_provider {
+            let why = "nobody could log in to this grant: run `fleet-cluster domain login` first";
+            return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
+        }
         self.check_node_rules(RULES_OF_GRANTS)?;
         let outcome =
             self.change(&request.request_id, &request, Operation::CreateGrant(create)).await?;
@@ -182,7 +207,33 @@ impl GrantService for Api {
             ));
         };
         let token = GrantToken { cluster: self.identity.cluster.clone(), name, secret }.reveal();
+        let token = if grant.login.is_some() { String::new() } else { token };
         Ok(Response::new(CreateGrantResponse { grant: Some(show(&grant)), token }))
+    }
+
+    async fn accept_invitation(
+        &self,
+        request: Request<v1::AcceptInvitationRequest>,
+    ) -> Result<Response<v1::AcceptInvitationResponse>, Status> {
+        let Caller::Grant(invited) = Caller::of(&request)? else {
+            return Err(invalid("authorization", "", "send the invitation as the token"));
+        };
+        let request = request.into_inner();
+        let Grant { name, id, .. } = *invited;
+        let secret: [u8; 32] = match resource::parse_request_id(&request.request_id)? {
+            Some(again) => grant_secret(&self.secrets.sealing.current(), &again, &id),
+            None => rand::random(),
+        };
+        let secret_sha256: [u8; 32] = Sha256::digest(secret).into();
+        let accept = AcceptInvitation { name: name.clone(), id, secret_sha256 };
+        self.change(&request.request_id, &request, Operation::AcceptInvitation(accept)).await?;
+        // The request id may be that of another grant's call.
+        let grant = self.raft.read(|state| state.grants().get(&name).cloned());
+        let grant = grant.filter(|it| it.secret_sha256 == secret_sha256);
+        let grant =
+            grant.ok_or_else(|| from_rejection(&Rejection::InvitationUsed(name.clone())))?;
+        let token = GrantToken { cluster: self.identity.cluster.clone(), name, secret }.reveal();
+        Ok(Response::new(v1::AcceptInvitationResponse { grant: Some(show(&grant)), token }))
     }
 
     async fn list_grants(

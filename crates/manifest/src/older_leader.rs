@@ -40,7 +40,7 @@ async fn rules_of_leader(client: &Client) -> Result<u32, Status> {
 }
 
 /// Fails unless the leader has the `needed` version of the apply rules.
-pub(crate) async fn require(client: &Client, needed: u32) -> Result<(), Status> {
+pub async fn require(client: &Client, needed: u32) -> Result<(), Status> {
     if needed <= OLDEST_RULES || needed <= rules_of_leader(client).await? {
         return Ok(());
     }
@@ -48,6 +48,11 @@ pub(crate) async fn require(client: &Client, needed: u32) -> Result<(), Status> 
         "the node that leads runs an older version, which would drop some of these settings: \
          upgrade all nodes first; `fleet-cluster node list -o wide` shows their versions",
     ))
+}
+
+/// Fails if the leader would drop an invitation, a further right, or the fleet of a notifier.
+pub async fn require_hosting(client: &Client) -> Result<(), Status> {
+    require(client, fleet_core::rules::RULES_OF_HOSTING).await
 }
 
 /// Fails unless the leader knows all settings of these fleets and agents.

@@ -140,7 +140,7 @@ impl Testbed {
     pub async fn problem(&self, reason: &str) -> Option<Problem> {
         let mut cluster: ClusterServiceClient<Channel> = ClusterServiceClient::new(self.admin());
         let status: v1::ClusterStatus =
-            ok(cluster.get_cluster_status(v1::GetClusterStatusRequest {}).await)
+            ok(cluster.get_cluster_status(v1::GetClusterStatusRequest { all_hints: true }).await)
                 .status
                 .expect("a status");
         status.problems.into_iter().find(|problem| problem.reason == reason)
@@ -148,9 +148,21 @@ impl Testbed {
 
     /// Creates a grant, and returns its token. Without `fleets`, the grant covers all fleets.
     pub async fn grant(&self, name: &str, role: GrantRole, fleets: &[&str]) -> String {
+        self.grant_with(name, role, fleets, &[]).await
+    }
+
+    /// Like [`Testbed::grant`], with rights beyond the role.
+    pub async fn grant_with(
+        &self,
+        name: &str,
+        role: GrantRole,
+        fleets: &[&str],
+        may: &[&str],
+    ) -> String {
         let request: v1::CreateGrantRequest = v1::CreateGrantRequest {
             grant_id: name.into(),
             role: role.into(),
+            may: may.iter().map(ToString::to_string).collect(),
             fleet_ids: fleets.iter().map(ToString::to_string).collect(),
             ..Default::default()
         };

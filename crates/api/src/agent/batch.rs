@@ -21,7 +21,7 @@ use crate::{Api, idempotency};
 
 impl Api {
     /// Makes fleets and agents, all or none, and answers the agents in the order of the requests.
-    pub(super) async fn create_together(
+    pub(crate) async fn create_together(
         &self,
         mut request: CreateFleetsAndAgentsRequest,
     ) -> Result<Vec<Agent>, Status> {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use fleet_control::auth::caller::Caller;
+use fleet_control::{auth::caller::Caller, leader::HostView};
 use fleet_core::{Agent, Rejection, State, scheduler::condition::Condition};
 use fleet_proto::{
     convert::api as convert,
@@ -85,6 +85,7 @@ impl Api {
         shown.webhooks = self.show_webhooks(state, agent);
         self.note_ignored_environment(agent, &mut shown);
         note_move(&mut shown);
+        self.note_hosting(state, agent, &mut shown);
         if shown.state() == agent::State::Ready
             && shown.state_message.is_empty()
             && let Some(wait) = self.describe_wait(state, agent)
@@ -94,6 +95,7 @@ impl Api {
         let of_fleet = state.fleets().get(&agent.id.fleet).map_or("", |fleet| &fleet.config);
         let spec = &agent.spec;
         shown.has_no_probe = self.runtimes.lacks_probe(&spec.runtime, [of_fleet, &spec.config]);
+        shown.extra_start_seconds = HostView::extra_start_seconds(state, &self.runtimes, agent);
         shown
     }
 

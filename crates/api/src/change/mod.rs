@@ -86,6 +86,13 @@ impl Api {
         })
     }
 
+    /// Runs the checks of an update on a new definition of one agent, and changes nothing.
+    pub(crate) async fn check_update(&self, fleet: &FleetName, agent: Agent) -> Result<(), Status> {
+        let fleet = v1::Fleet { limits: None, ..self.fleet(fleet.clone()).await? };
+        let options = Options { agents_only: true, validate_only: true, ..Options::default() };
+        self.update(fleet, vec![agent], &UpdateAgentRequest::default(), options).await.map(drop)
+    }
+
     /// Returns the fleet of a request, with the present values of the fields that are outside of
     /// the mask or unknown to the client. Adds the evidence of fleet and mask to `client`.
     async fn masked_fleet(
@@ -105,7 +112,7 @@ impl Api {
         let mut merged = mask::merge("fleet.v1.Fleet", &old, &new, &paths).map_err(bad_mask)?;
         if paths.is_empty() || paths == ["*"] {
             // Only a mask removes bounds, so that an owner who may not set them need not send them.
-            merged.bounds = merged.bounds.or(old.bounds);
+            merged.bounds = merged.bounds.or_else(|| old.bounds.clone());
         }
         client.shown = client.shown.max(version_of_mask::<v1::Fleet>(&paths));
         client.check_echo(&merged, &new);

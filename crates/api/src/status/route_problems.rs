@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_control::{auth::caller::Caller, leader::Meters};
 use fleet_core::{
-    Desired, Fleet, NodeStatus, State,
+    Agent, Desired, Fleet, NodeStatus, State,
     model::{ConditionKind, ModelRoute, Provider},
 };
 use fleet_proto::{
@@ -97,8 +97,13 @@ pub(crate) fn health(
 pub(crate) fn find(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
     let reports: Reports = Reports::of(state, meters);
     let mut found: Vec<Problem> = Vec::new();
-    let is_watched =
-        |it: &&Fleet| caller.sees(&it.name) && state.fleet_agents(&it.name).next().is_some();
+    // A template for `fleet copy` has only stopped bots, and needs no key.
+    let needs_routes = |it: &Agent| it.desired == Desired::Running || it.spec.bot.is_none();
+    let is_watched = |it: &&Fleet| {
+        caller.sees(&it.name)
+            && state.suspension(&it.name).is_none()
+            && state.fleet_agents(&it.name).any(needs_routes)
+    };
     for fleet in state.fleets().values().filter(is_watched) {
         for name in fleet.models.routes.keys() {
             if let Some((lack, action)) = reports.lack(state, fleet, name) {

@@ -290,9 +290,11 @@ impl Gate {
         &self,
         raft: &Node,
         token: &GrantToken,
+        takes_invitation: bool,
         from: IpAddr,
     ) -> Result<Caller, Status> {
-        let check = || grants::check(raft, &token.name, &grants::hash(token)).map(Caller::Grant);
+        let find = if takes_invitation { grants::check_with_invitations } else { grants::check };
+        let check = || find(raft, &token.name, &grants::hash(token)).map(Caller::Grant);
         match (check(), &self.leader) {
             (Err(_), Some(leader)) => {
                 let _slot = self.take_slot(from)?;
@@ -413,7 +415,8 @@ impl Gate {
             Admitted::Known(caller) => self.answer_caller(caller, request, serve).await,
             Admitted::Token(token) => {
                 let Some(raft) = &self.raft else { return Box::pin(self.relay(request)).await };
-                let caller = self.identify(raft, &token, from).await?;
+                let takes_invitation = request.uri().path() == grants::ACCEPT_INVITATION;
+                let caller = self.identify(raft, &token, takes_invitation, from).await?;
                 self.answer_caller(caller, request, serve).await
             }
         }

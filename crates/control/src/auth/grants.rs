@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_client::GrantToken;
-use fleet_core::model::Grant;
+use fleet_core::{Rejection, model::Grant};
 use fleet_proto::{convert::api::timestamp, error::status};
 use fleet_raft::Node;
 use fleet_runtime::clock;
@@ -20,6 +20,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The way back in that every refusal of a credential names.
 pub(super) const WAY_BACK: &str = "ask an admin for a new grant; root on a voter can make one with \
     `fleet-cluster access grant NAME --role admin --own-keys`";
+
+/// The only method that takes an invitation.
+pub(super) const ACCEPT_INVITATION: &str = "/fleet.v1.GrantService/AcceptInvitation";
 
 /// Reads the header `authorization`. No refusal repeats a part of the secret.
 pub(super) fn parse(header: &HeaderValue, cluster: &ClusterId) -> Result<GrantToken, Status> {
@@ -47,17 +50,52 @@ pub(super) fn hash(token: &GrantToken) -> [u8; 32] {
 
 /// Returns the grant with a name and the hash of a secret, as far as this voter knows.
 pub(super) fn check(raft: &Node, name: &GrantName, hash: &[u8; 32]) -> Result<Box<Grant>, Status> {
+    let grant = check_with_invitations(raft, name, hash)?;
+    let subject = [("subject", name.as_str())];
+    if grant.invited_until().is_some() {
+        let why = "this is an invitation: open its link, or call AcceptInvitation to get the token";
+        return Err(status(Code::Unauthenticated, "INVITATION_NOT_ACCEPTED", why, &subject));
+    }
+    if grant.invitation_sha256 == Some(*hash) {
+        let used = Rejection::InvitationUsed(name.clone());
+        return Err(status(Code::Unauthenticated, used.reason(), used.to_string(), &subject));
+    }
+    Ok(grant)
+}
+
+/// Like [`check`], and also takes the grant's invitation. A used invitation passes, so that a
+/// caller whose answer was lost can repeat its request.
+pub(super) fn check_with_invitations(
+    raft: &Node,
+    name: &GrantName,
+    hash: &[u8; 32],
+) -> Result<Box<Grant>, Status> {
     if raft.since_leader() > SILENCE_MAX {
         let why = "this node has heard from no leader for a minute, so it accepts no grants; root on \
                    a voter needs no grant";
         return Err(status(Code::Unavailable, "NO_LEADER", why, &[]));
     }
     let subject = [("subject", name.as_str())];
-    let known = raft.read(|state| state.grants().get(name).cloned());
-    let Some(grant) = known.filter(|grant| grant.secret_sha256.ct_eq(hash).into()) else {
+    let mut known = raft.read(|state| state.grants().get(name).cloned());
+    if let Some(grant) = known.as_mut().filter(|it| it.login.is_some()) {
+        let is_open = |it| raft.read(|state| state.is_session_open(it, clock::now()));
+        if !grant.session(hash).is_some_and(is_open) {
+            let why = format!("the session of {name} has ended: log in again");
+            return Err(status(Code::Unauthenticated, "LOGIN_ENDED", why, &subject));
+        }
+        // The caller's copy names its session, for the audit and for later checks of its streams.
+        grant.secret_sha256 = *hash;
+    }
+    let fits = |known: [u8; 32]| bool::from(known.ct_eq(hash));
+    let known = known.filter(|it| fits(it.secret_sha256) || it.invitation_sha256.is_some_and(fits));
+    let Some(grant) = known else {
         let why = format!("the token of {name} was revoked, or is wrong: {WAY_BACK}");
         return Err(status(Code::Unauthenticated, "GRANT_REVOKED", why, &subject));
     };
+    if grant.invited_until().is_some_and(|until| until <= clock::now()) {
+        let why = format!("the invitation of {name} has expired: ask the operator for a new one");
+        return Err(status(Code::Unauthenticated, "INVITATION_EXPIRED", why, &subject));
+    }
     match grant.expires.filter(|_| grant.has_expired(clock::now())) {
         Some(expires) => {
             let at = prost_types::Timestamp { nanos: 0, ..timestamp(expires) };

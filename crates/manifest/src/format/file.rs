@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use anyhow::{Result, anyhow, bail};
 use fleet_proto::convert::{api, bounds::default_limits};
 use fleet_proto::v1::{
-    Agent, AgentSpec, Fleet, HomePolicy, ResourceLimits, agent::DesiredState, agent_spec::Class,
+    Agent, AgentSpec, Fleet, HomePolicy, HostList, ResourceLimits, Setup, agent::DesiredState,
+    agent_spec::Class,
 };
 use fleet_text::{Text, TextError, amount};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -106,6 +107,8 @@ pub struct FleetEntry {
     #[serde(skip_serializing_if = "is_default")]
     network: Option<NetworkEntry>,
     #[serde(skip_serializing_if = "is_default")]
+    allowed_hosts: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
     limits: Option<Limits>,
     /// Names of the secrets that its agents get.
     #[serde(skip_serializing_if = "is_default")]
@@ -134,6 +137,10 @@ pub struct FleetEntry {
     callers: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
     chat_repeats: Option<RepeatsEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    currency: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    contact: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) files: Option<Files>,
     /// Files that several agents name.
@@ -169,6 +176,8 @@ pub struct AgentEntry {
     config: String,
     #[serde(default, skip_serializing_if = "is_default")]
     command: Vec<String>,
+    #[serde(default, with = "super::setup", skip_serializing_if = "is_default")]
+    setup: Option<Setup>,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
     #[serde(alias = "env")]
     environment: BTreeMap<String, String>,
@@ -207,6 +216,8 @@ pub struct AgentEntry {
     calls_per_minute: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     network: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    allowed_hosts: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "is_default")]
     idle: String,
     #[serde(default, deserialize_with = "texts", skip_serializing_if = "is_default")]
@@ -262,9 +273,10 @@ impl FleetEntry {
             create_time: None,
             revision: 0,
             home: self.home.or(present.home),
-            bounds: self.bounds.map(Into::into).or(present.bounds),
+            bounds: self.bounds.clone().map(Into::into).or_else(|| present.bounds.clone()),
+            currency: self.currency.as_ref().unwrap_or(&present.currency).clone(),
+            contact: self.contact.as_ref().unwrap_or(&present.contact).clone(),
             chat_repeats: self.chat_repeats.map_or(present.chat_repeats, |it| it.0.into()),
-            network: self.network.map_or(present.network, |it| it.0),
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
             tokens_per_day: self.tokens_per_day.unwrap_or(present.tokens_per_day),
@@ -277,6 +289,11 @@ impl FleetEntry {
         if let Some(config) = &self.config {
             fleet.config_json = text(config);
             same_text(&mut fleet.config_json, &present.config_json);
+        }
+        // Either key replaces both, because they are two ways to state one limit.
+        if self.network.is_some() || self.allowed_hosts.is_some() {
+            fleet.network = self.network.map_or(0, |it| it.0);
+            fleet.allowed_hosts = self.allowed_hosts.clone().map(|hosts| HostList { hosts });
         }
         if let Some(limits) = &self.limits {
             fleet.limits = default_limits(api::limits(Some(limits.into())));
@@ -317,6 +334,7 @@ impl From<Fleet> for FleetEntry {
             home: fleet.home,
             bounds: fleet.bounds.map(Into::into),
             network: stated(NetworkEntry(fleet.network)),
+            allowed_hosts: fleet.allowed_hosts.map(|it| it.hosts),
             limits: fleet.limits.map(|it| ResourceLimits::from(it).into()),
             ports: stated(fleet.ports),
             priority: stated(fleet.priority),
@@ -330,6 +348,8 @@ impl From<Fleet> for FleetEntry {
             calls_per_minute: stated(fleet.calls_per_minute),
             prices: stated(fleet.prices.into_iter().map(|(name, it)| (name, it.into())).collect()),
             callers: stated(fleet.callers),
+            currency: stated(fleet.currency),
+            contact: stated(fleet.contact),
             chat_repeats: stated(RepeatsEntry(fleet.chat_repeats.try_into().unwrap_or_default())),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
@@ -397,6 +417,7 @@ impl AgentEntry {
             version: self.version.clone(),
             config_json: self.config.clone(),
             command: self.command.clone(),
+            setup: self.setup.clone(),
             environment: self.environment.clone(),
             secret_environment: self.secret_environment.clone(),
             secrets: self.secrets.clone(),
@@ -412,6 +433,7 @@ impl AgentEntry {
             cost_per_month: self.cost_per_month.clone(),
             calls_per_minute: self.calls_per_minute,
             network: network(&self.network).map_err(|why| anyhow!(why))?,
+            allowed_hosts: self.allowed_hosts.clone().map(|hosts| HostList { hosts }),
             idle: idle(&self.idle).map_err(|why| anyhow!(why))?,
             ports: self.ports,
             labels: self.labels.clone(),
@@ -450,6 +472,7 @@ impl From<Agent> for AgentEntry {
             wants: Wants::from(&spec),
             network: network_name(spec.network()).into(),
             idle: idle_name(spec.idle()).into(),
+            allowed_hosts: spec.allowed_hosts.map(|it| it.hosts),
             model: spec.model,
             description: spec.description,
             bot: spec.bot.map(|bot| Box::new(bot.into())),
@@ -464,6 +487,7 @@ impl From<Agent> for AgentEntry {
             count: None,
             config: text(&config(&spec.config_json)),
             command: spec.command,
+            setup: spec.setup,
             environment: spec.environment,
             secret_environment: spec.secret_environment,
             secrets: spec.secrets,
@@ -700,23 +724,28 @@ fleets:
     priority: -7
     bounds: {agents: 1, memory_bytes: 2, cpu_millis: 3, disk_bytes: 4, network: internet}
     network: local
+    allowed_hosts: [a.test]
     limits: {memory_bytes: 1, home_bytes: 2}
     secrets: [hook, openai]
     callers: [dev, shop]
     chat_repeats: never
+    currency: EUR
+    contact: help@example.com
     environment: {TZ: UTC}
     agents:
       a: {runtime: exec, command: ['yes', '1'], environment: {E: ''}, class: pinned, stopped: true}
       c: {runtime: exec, command: ['yes'], secret_environment: {HOOK: hook}, public_paths: {/in: 1}}
-      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes}
+      d: {runtime: exec, command: ['yes'], secrets: [own], description: says yes, setup: make}
       b:
         runtime: openclaw
         config: {models: {none: null, no: false}}
         labels: {a: b}
         ports: 8
-        network: all
+        network: local
+        allowed_hosts: []
         stored_paths: [/a]
         open_ports: [1]
+        setup: {command: make, timeout: 2h}
         limits:
           {memory_bytes: 1, cpu_millis: 2, processes: 3, open_files: 4, home_bytes: 5, log_bytes: 6}
         class: sticky

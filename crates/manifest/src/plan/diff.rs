@@ -137,6 +137,7 @@ impl Compared {
         same_text(&mut spec.config_json, &present.config_json);
         warn_of_lost_limits(note, &display_agent(&there.name), &self.fleet, &present, &spec);
         crate::words::bots::warn_of_changes(note, &display_agent(&there.name), &present, &spec);
+        crate::words::bots::warn_of_overwritten_edits(note, &there, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -210,6 +211,12 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
         let agent = entry.agent().map(|mut agent| {
             let spec = agent.spec.get_or_insert_default();
             spec.files = files;
+            if let Some((bot, there)) = entry.bot.as_ref().zip(there.as_ref()) {
+                bot.keep_owner_keys(
+                    there.spec.as_ref().and_then(|it| it.bot.as_ref()),
+                    spec.bot.as_mut(),
+                );
+            }
             let skills = there.as_ref().and_then(|there| there.spec.as_ref()?.skills());
             compared.sets.compare(&name, skills, spec.skills());
             agent

@@ -9,7 +9,7 @@ use hyper::Response;
 use serde_json::json;
 
 /// Returns a provider, and a fleet in which each call of the model `m` costs 1.
-async fn priced_fleet() -> (Server, Fleet) {
+pub async fn priced_fleet() -> (Server, Fleet) {
     let provider = Server::start(|_| {
         let body = json!({"id": "c1", "usage": {"prompt_tokens": 40, "completion_tokens": 20}});
         Response::builder()

@@ -33,7 +33,7 @@ use fleet_proto::{
         notifier_service_server::NotifierService,
     },
 };
-use fleet_types::{NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
+use fleet_types::{FleetName, NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
 pub(crate) use outages::watch_majority;
 pub(crate) use telling::keep_telling;
 use tonic::{Code, Request, Response, Status};
@@ -70,6 +70,15 @@ fn check(target: &NotifierTarget) -> Result<(), Status> {
     }
 }
 
+/// Reads the fleet of a notifier; none for a notifier of the whole cluster.
+fn parse_fleet(fleet: &str, target: &NotifierTarget) -> Result<Option<FleetName>, Status> {
+    if !fleet.is_empty() && target.kind() == Kind::Heartbeat {
+        let why = "a heartbeat watches the whole cluster: leave the fleet out";
+        return Err(invalid_field("NOTIFIER_INVALID", "fleet", fleet, why));
+    }
+    (!fleet.is_empty()).then(|| resource::parse_fleet("fleet", fleet)).transpose()
+}
+
 fn parse_id(field: &str, id: &str) -> Result<NotifierName, Status> {
     id.parse().map_err(|error| invalid_field("INVALID_NAME", field, id, error))
 }
@@ -88,6 +97,7 @@ impl Api {
         let latest = self.deliveries.latest(notifier);
         v1::Notifier {
             name: format!("notifiers/{}", notifier.name),
+            fleet: notifier.fleet.as_ref().map(resource::fleet).unwrap_or_default(),
             kind: open_target(&self.secrets.sealing, notifier).map_or(0, |it| it.kind),
             create_time: Some(timestamp(notifier.created)),
             success_time: latest.success.map(timestamp),
@@ -118,15 +128,18 @@ impl NotifierService for Api {
         let name = parse_id("notifier_id", &request.notifier_id)?;
         let target = request.target.take().unwrap_or_default();
         check(&target)?;
+        let fleet = parse_fleet(&request.fleet, &target)?;
         let root = &self.secrets.agent_token_key;
         request.target = Some(hide_target(root, &target));
         if !self.is_done(&request.request_id, &request).await? {
             self.check_node_rules(RULES_OF_NOTIFIERS)?;
-            let is_free = self.read(|state| state.check_new_notifier(&name)).await?;
+            let is_free =
+                self.read(|state| state.check_new_notifier(&name, fleet.as_ref())).await?;
             is_free.map_err(|rejection| from_rejection(&rejection))?;
             let Sealed { salt, bytes: sealed } = seal_target(&self.secrets.sealing, &target);
             let notifier = Notifier {
                 name: name.clone(),
+                fleet,
                 salt,
                 sealed,
                 created: Timestamp(0),

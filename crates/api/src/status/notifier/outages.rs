@@ -45,13 +45,19 @@ pub(super) struct Reports {
     /// told problems, so that the next leader neither repeats nor skips an outage.
     pub(super) latest: Option<ToldProblem>,
     created: Timestamp,
+    /// True if the target must not learn the number of the cluster's agents.
+    is_of_fleet: bool,
 }
 
 impl Reports {
     /// Takes the position out of the told problems of a notifier.
     pub(super) fn take_from(notifier: &mut Notifier) -> Self {
         let position: Option<usize> = notifier.told.iter().position(|it| it.reason == REASON);
-        Self { latest: position.map(|at| notifier.told.remove(at)), created: notifier.created }
+        Self {
+            latest: position.map(|at| notifier.told.remove(at)),
+            created: notifier.created,
+            is_of_fleet: notifier.fleet.is_some(),
+        }
     }
 
     /// Returns the reports to send, the oldest first. Outages in quick succession share a message.
@@ -62,7 +68,11 @@ impl Reports {
         }
         let report = |Outage { at, length_ms, agents }: Outage| {
             let began: Timestamp = Timestamp(at.0.saturating_sub(length_ms));
-            ended(placement::outage(length_ms, agents), began, at)
+            let title = match self.is_of_fleet {
+                true => format!("the cluster was down for {} s", length_ms / 1_000),
+                false => placement::outage(length_ms, agents),
+            };
+            ended(title, began, at)
         };
         let new = state.outages_since(latest.unwrap_or(self.created).plus_ms(1));
         let mut reports: Vec<ToldProblem> =
@@ -155,8 +165,8 @@ async fn tell_until_over(
 ) -> Vec<AbortOnDropHandle<()>> {
     let since: Timestamp = start_of(&alarm);
     let over: ToldProblem = ended(alarm.title.clone(), since, since);
-    let mut notifiers: Vec<Notifier> =
-        api.raft.read(|it| it.notifiers().values().cloned().collect());
+    // Owners get no alarm, because it names nodes, and their bots may be running.
+    let mut notifiers: Vec<Notifier> = api.raft.read(|it| it.notifiers_of(None).cloned().collect());
     // A call of a heartbeat's address would say that all is well.
     notifiers.retain(|notifier| {
         open_target(&api.secrets.sealing, notifier)

@@ -48,6 +48,9 @@ const STORED_MAX: usize = 1_000;
 /// a core that very many problems take.
 const PAUSE_PER_LOOK: u32 = 30;
 
+/// The notifier of a fleet pauses this many times as long, because a cluster may have hundreds.
+const FLEET_SLOWDOWN: u32 = 15;
+
 /// The growing pause after failed messages to one target.
 #[derive(Default)]
 pub(super) struct Backoff(Duration);
@@ -77,6 +80,15 @@ fn add_takeover(api: &Api, problem: &mut Problem) {
     }
 }
 
+/// Returns whether a target is to hear of a problem.
+fn concerns(notifier: &Notifier, problem: &Problem) -> bool {
+    match &notifier.fleet {
+        Some(fleet) => fleet_proto::problems::fleet_of(&problem.subject) == fleet.as_str(),
+        // Word of its own failure would reach a target only when the failure is over.
+        None => problem.subject.strip_prefix("notifiers/") != Some(notifier.name.as_str()),
+    }
+}
+
 async fn beat(api: &Api, notifier: &Notifier, pause: Duration) -> ! {
     loop {
         let message = Message::test(String::new());
@@ -91,8 +103,8 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
     let mut reports: Reports = Reports::take_from(&mut notifier);
     let mut endings: Endings = Endings::new(&notifier.told, timers);
     let mut backoff: Backoff = Backoff::default();
+    let slowdown = if notifier.fleet.is_some() { FLEET_SLOWDOWN } else { 1 };
     let mut pause: Duration = POLL;
-    let own: String = format!("notifiers/{}", notifier.name);
     loop {
         sleep(pause).await;
         let Some(all) = api.board.problems() else {
@@ -102,19 +114,22 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
         };
         let began: Instant = Instant::now();
         let present: Present<'_> = endings.note(&all);
-        // Word of its own failure would reach a target only when the failure is over.
-        let problems: Vec<&Problem> = all.iter().filter(|it| it.subject != own).collect();
+        let problems: Vec<&Problem> = all.iter().filter(|it| concerns(&notifier, it)).collect();
         let may_last = |told: &ToldProblem| endings.may_last(api, &present, told);
         let news: Option<News> =
             editor.news(&problems, &notifier.told, may_last, patience, clock::now());
         let outages: Vec<ToldProblem> = api.raft.read(|state| reports.due(state, patience));
-        pause = POLL.max(began.elapsed() * PAUSE_PER_LOOK);
+        pause = POLL.max(began.elapsed() * PAUSE_PER_LOOK) * slowdown;
         let mut news: News = match news {
             Some(news) => news,
             None if outages.is_empty() => continue,
             None => News { told: notifier.told.clone(), ..News::default() },
         };
         news.open.iter_mut().for_each(|problem| add_takeover(api, problem));
+        if notifier.fleet.is_some() {
+            // An owner has no command line.
+            news.open.iter_mut().for_each(|problem| problem.command.clear());
+        }
         let message: Message = api.message(news.open, [outages.clone(), news.over].concat());
         if !backoff.send(api, &notifier, &message).await {
             continue;

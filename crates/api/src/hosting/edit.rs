@@ -1,0 +1,201 @@
+//! Reads an owner's edit of a bot, encrypts its tokens, and commits it.
+//!
+//! The state machine decides what an owner may write (`core/src/commands/edit_bot.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fleet_control::{
+    auth::{
+        keyring::Keyring,
+        sealing::{Sealed, keyed_number, seal},
+    },
+    proposer::{Build, SMALL},
+};
+use fleet_core::{
+    Agent, ChangeState, Operation, Rejection, Request as Idempotency, SetSecret, State,
+    commands::EditBot, model::Bot,
+};
+use fleet_proto::{
+    convert::{api as convert, bots, hosting::OwnerKey},
+    error::{from_rejection, invalid_field},
+    resource,
+    v1::{self, EditBotRequest},
+};
+use fleet_types::{
+    AgentId, FleetName, SecretName,
+    limits::{CHANNEL_CREDENTIAL_BYTES_MAX, INVITED_MAX},
+};
+use prost::Message;
+use tonic::Status;
+
+use super::form::{Found, credentials, find};
+use crate::{Api, audit};
+
+/// New values of secrets, in plain text.
+type Values = BTreeMap<SecretName, String>;
+
+/// Refuses a field without its value, because the value may be a token.
+fn invalid(field: &str, why: impl std::fmt::Display) -> Status {
+    invalid_field("BOT_INVALID", field, "", why)
+}
+
+/// Returns the settings that a bot has after an edit.
+fn edited(present: &Bot, request: &EditBotRequest) -> Result<Bot, Status> {
+    let mut bot = bots::bot(present);
+    bot.persona = request.persona.clone().unwrap_or(bot.persona);
+    bot.apology = request.apology.clone().unwrap_or(bot.apology);
+    if request.audience != 0 {
+        bot.audience = request.audience;
+    }
+    for (name, edit) in &request.channels {
+        let Some(channel) = bot.channels.get_mut(name) else {
+            let why = format!("the bot has no channel {name:.20}: ask the operator to add it");
+            return Err(invalid("channels", why));
+        };
+        if edit.invite.len().max(edit.uninvite.len()) > INVITED_MAX {
+            return Err(invalid("channels", format!("name at most {INVITED_MAX} guests")));
+        }
+        channel.invited.retain(|id| edit.uninvite.iter().all(|it| it.trim() != id));
+        channel.invited.extend_from_slice(&edit.invite);
+    }
+    bots::parse(bot)
+}
+
+/// Reads a credential. A pasted token often has white space around it, and never inside.
+fn parse_credential<'a>(key: &str, text: &'a str) -> Result<&'a str, String> {
+    let is_password = key == "password";
+    let value = if is_password { text } else { text.trim() };
+    if value.is_empty() || value.len() > CHANNEL_CREDENTIAL_BYTES_MAX {
+        return Err(format!("needs 1 to {CHANNEL_CREDENTIAL_BYTES_MAX} bytes"));
+    }
+    // A gateway would replace `${NAME}` by a variable, which may be a secret of the operator.
+    let is_plain = |it: char| if is_password { !it.is_control() } else { it.is_ascii_graphic() };
+    if !value.chars().all(is_plain) || value.contains("${") {
+        return Err(format!("has characters that no {key} can have: paste only the {key}"));
+    }
+    Ok(value)
+}
+
+fn parse_credentials(bot: &Bot, request: &EditBotRequest) -> Result<Values, Status> {
+    let mut values = Values::new();
+    for (name, channel) in &bot.channels {
+        let field = format!("channels.{name}.credentials");
+        for (key, text) in request.channels.get(name).into_iter().flat_map(|it| &it.credentials) {
+            let Some((_, secret)) = credentials(channel).find(|(known, _)| known == key) else {
+                let known: Vec<&str> = credentials(channel).map(|(key, _)| key).collect();
+                return Err(invalid(&field, format!("has an unknown key: {name} takes {known:?}")));
+            };
+            let value = parse_credential(key, text);
+            let value = value.map_err(|why| invalid(&format!("{field}.{key}"), why))?;
+            values.insert(secret.clone(), value.into());
+        }
+    }
+    Ok(values)
+}
+
+/// Returns the digests of the owner's values that the bot has now, or may get back.
+fn lasting_digests(agent: &Agent) -> BTreeSet<String> {
+    let Some(edits) = &agent.edits else { return BTreeSet::new() };
+    edits
+        .undo
+        .iter()
+        .chain([agent.wanted()])
+        .filter_map(|spec| spec.bot.as_deref().map(bots::bot))
+        .flat_map(|bot| OwnerKey::ALL.map(|key| key.digest(&bot)))
+        .filter(|digest| edits.owner_digests.contains(digest))
+        .collect()
+}
+
+/// A checked edit whose tokens are not encrypted yet.
+struct Parsed {
+    command: EditBot,
+    values: Values,
+    /// The keys that get other values.
+    keys: Vec<OwnerKey>,
+    /// The agent with its new definition.
+    agent: v1::Agent,
+}
+
+/// Reads an edit; returns none if the edit changes nothing.
+fn parse(state: &State, id: &AgentId, request: &EditBotRequest) -> Result<Option<Parsed>, Status> {
+    let Found { agent, bot: present, latest, .. } = find(state, id)?;
+    if !request.etag.is_empty() && request.etag != agent.stated.0.to_string() {
+        return Err(from_rejection(&Rejection::DefinitionChanged(id.clone())));
+    }
+    let bot = edited(present, request)?;
+    let values = parse_credentials(&bot, request)?;
+    // The same values are worth a second trial after a failure.
+    let has_failed = latest.is_some_and(|it| it.state == ChangeState::Stopped);
+    if bot == *present && values.is_empty() && !has_failed {
+        return Ok(None);
+    }
+    let [old, new] = [present, &bot].map(bots::bot);
+    let mut keys = OwnerKey::ALL.to_vec();
+    keys.retain(|key| key.digest(&old) != key.digest(&new));
+    let mut digests = lasting_digests(agent);
+    digests.extend(keys.iter().map(|key| key.digest(&new)));
+    let command = EditBot {
+        agent: id.clone(),
+        stated: agent.stated,
+        bot: Box::new(bot),
+        secrets: Vec::new(),
+        owner_digests: digests.into_iter().collect(),
+    };
+    command.check(state).map_err(|it| from_rejection(&it))?;
+    let mut agent = convert::agent(state, agent);
+    agent.spec.get_or_insert_default().bot = Some(new);
+    Ok(Some(Parsed { command, values, keys, agent }))
+}
+
+fn encrypt(state: &State, keys: &Keyring, fleet: &FleetName, values: Values) -> Vec<SetSecret> {
+    let set = |(name, value): (SecretName, String)| {
+        let version = state.secret(fleet, &name).map_or(0, |it| it.version) + 1;
+        let Sealed { salt, bytes: sealed } = seal(keys, fleet, &name, version, &value);
+        let fleet = fleet.clone();
+        SetSecret { fleet, name, version, salt, sealed, is_stored: false, trial_ms: 0, at_once: 0 }
+    };
+    values.into_iter().map(set).collect()
+}
+
+impl Api {
+    /// Commits an edit, and returns whether the edit has changed anything.
+    pub(super) async fn commit_edit(
+        &self,
+        id: &AgentId,
+        request: &EditBotRequest,
+    ) -> Result<bool, Status> {
+        // The log has the fingerprint, and a plain hash would let its readers guess a password.
+        let fingerprint = keyed_number(&self.secrets.agent_token_key, &request.encode_to_vec());
+        let key = resource::parse_request_id(&request.request_id)?;
+        let key = key.map(|id| Idempotency { id, fingerprint });
+        let known = |state: &State| Some(state.requests().get(&key.as_ref()?.id)?.fingerprint);
+        if self.read(known).await? == Some(fingerprint) {
+            return Ok(true);
+        }
+        let Some(Parsed { mut command, values, keys, agent }) =
+            self.raft.read(|state| parse(state, id, request))?
+        else {
+            return Ok(false);
+        };
+        let bytes = SMALL + agent.encoded_len() + request.encoded_len();
+        if !keys.is_empty() {
+            Box::pin(self.check_update(&id.fleet, agent)).await?;
+        }
+        let of_keys = keys.iter().map(|key| format!("spec.bot.{}", key.as_str()));
+        let fields = of_keys.chain(values.keys().map(fleet_core::model::secret_value_part));
+        let effect = v1::ChangeEffect {
+            agent: resource::agent(id),
+            fields: fields.collect(),
+            ..Default::default()
+        };
+        audit::name_changes(&id.fleet, &[], &[effect]);
+        let keyring = self.secrets.sealing.clone();
+        let build: Build = Box::new(move |draft| {
+            command.secrets =
+                encrypt(draft.planner.state(), &keyring, &command.agent.fleet, values);
+            Ok(Operation::EditBot(command))
+        });
+        self.proposer.commit(key, bytes, build).await?;
+        Ok(true)
+    }
+}

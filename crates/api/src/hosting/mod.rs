@@ -1,0 +1,118 @@
+//! `fleet.v1.HostingService`: the calls of an operator who hosts bots, and of their owners.
+//!
+//! `form.rs` shows the form of a bot and undoes edits, `edit.rs` reads and commits an edit,
+//! `copy.rs` copies a fleet, and `summary.rs` sums up the state and the cost of fleets.
+
+mod copy;
+mod edit;
+mod form;
+mod summary;
+
+use fleet_control::{auth::caller::Caller, leader::tasks::takes_messages};
+use fleet_core::{Agent, Operation, State, commands::SetSuspension};
+use fleet_proto::{
+    convert::hosting::parse_notice,
+    resource,
+    v1::{self, hosting_service_server::HostingService},
+};
+use tonic::{Request, Response, Status};
+
+use crate::Api;
+
+impl Api {
+    /// Adds the calls that an agent supports, and the suspension that has stopped the agent.
+    pub(crate) fn note_hosting(&self, state: &State, agent: &Agent, shown: &mut v1::Agent) {
+        let runtime = self.runtimes.get(&agent.spec.runtime);
+        let bot = agent.spec.bot.as_deref();
+        // A channel with a token or a password has no account to link.
+        let links = bot.is_none_or(|bot| {
+            bot.channels.iter().any(|(_, it)| it.token.is_none() && it.password.is_none())
+        });
+        let admits = bot.is_none_or(|it| it.audience == fleet_core::model::Audience::Invited);
+        let features = [
+            ("chat", takes_messages(&self.runtimes, agent)),
+            ("link", links && runtime.is_some_and(|it| it.link.is_some())),
+            ("admit", admits && runtime.is_some_and(|it| it.persons.is_some())),
+            ("conversations", runtime.is_some_and(|it| it.history.is_some())),
+            ("edit", agent.wanted().bot.is_some()),
+        ];
+        shown.features = features.iter().filter(|it| it.1).map(|it| it.0.into()).collect();
+        if shown.state() == v1::agent::State::Stopped && state.suspension(&agent.id.fleet).is_some()
+        {
+            shown.state_message = "its fleet is suspended".into();
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl HostingService for Api {
+    async fn get_bot_form(
+        &self,
+        request: Request<v1::GetBotFormRequest>,
+    ) -> Result<Response<v1::GetBotFormResponse>, Status> {
+        let id = resource::parse_agent("name", &request.get_ref().name)?;
+        Ok(Response::new(v1::GetBotFormResponse { form: Some(self.form(&id).await?) }))
+    }
+
+    async fn edit_bot(
+        &self,
+        request: Request<v1::EditBotRequest>,
+    ) -> Result<Response<v1::EditBotResponse>, Status> {
+        let id = resource::parse_agent("name", &request.get_ref().name)?;
+        let _turn = self.change_turns.of(&id.fleet).lock().await;
+        let unchanged = !self.commit_edit(&id, request.get_ref()).await?;
+        Ok(Response::new(v1::EditBotResponse { form: Some(self.form(&id).await?), unchanged }))
+    }
+
+    async fn undo_bot_edit(
+        &self,
+        request: Request<v1::UndoBotEditRequest>,
+    ) -> Result<Response<v1::UndoBotEditResponse>, Status> {
+        let request = request.into_inner();
+        let id = resource::parse_agent("name", &request.name)?;
+        let _turn = self.change_turns.of(&id.fleet).lock().await;
+        if !self.is_done(&request.request_id, &request).await? {
+            let undo = self.read(|state| form::undo(state, &id, request.change_number)).await??;
+            self.change(&request.request_id, &request, Operation::SteerChange(undo)).await?;
+        }
+        Ok(Response::new(v1::UndoBotEditResponse { form: Some(self.form(&id).await?) }))
+    }
+
+    async fn copy_fleet(
+        &self,
+        request: Request<v1::CopyFleetRequest>,
+    ) -> Result<Response<v1::CopyFleetResponse>, Status> {
+        self.copy(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn suspend_fleet(
+        &self,
+        request: Request<v1::SuspendFleetRequest>,
+    ) -> Result<Response<v1::SuspendFleetResponse>, Status> {
+        let request = request.into_inner();
+        let fleet = resource::parse_fleet("name", &request.name)?;
+        let message = Some(parse_notice("message", &request.message)?);
+        let operation = Operation::SetSuspension(SetSuspension { fleet, message });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(v1::SuspendFleetResponse {}))
+    }
+
+    async fn resume_fleet(
+        &self,
+        request: Request<v1::ResumeFleetRequest>,
+    ) -> Result<Response<v1::ResumeFleetResponse>, Status> {
+        let request = request.into_inner();
+        let fleet = resource::parse_fleet("name", &request.name)?;
+        let operation = Operation::SetSuspension(SetSuspension { fleet, message: None });
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(v1::ResumeFleetResponse {}))
+    }
+
+    async fn list_fleet_summaries(
+        &self,
+        request: Request<v1::ListFleetSummariesRequest>,
+    ) -> Result<Response<v1::ListFleetSummariesResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        self.summaries(&caller, request.get_ref()).await.map(Response::new)
+    }
+}

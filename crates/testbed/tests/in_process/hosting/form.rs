@@ -1,0 +1,156 @@
+//! The form with which an owner edits a bot.
+
+use fleet_proto::v1::agent::State;
+use fleet_testbed::{Testbed, run, within};
+use serde_json::{Value, json};
+
+use super::{BOT, MANIFEST, Person, start};
+
+fn with_token(persona: &str, token: &str) -> Value {
+    json!({"name": BOT, "persona": persona,
+        "channels": {"telegram": {"credentials": {"token": token}}}})
+}
+
+/// Returns the persona and the token that the host has.
+fn in_force(bed: &Testbed) -> [String; 2] {
+    let order = bed.node(1).assignment("f/a");
+    let persona = order.spec.clone().unwrap().bot.unwrap().persona;
+    [persona, order.secrets.as_ref().unwrap().values["chat"].clone()]
+}
+
+impl Person {
+    /// Waits until the latest change has a state, and returns the form.
+    async fn form_in(&self, state: &str) -> Value {
+        within(120, state, async || {
+            let form = self.ok("Hosting/GetBotForm", json!({"name": BOT})).await["form"].take();
+            (form["changeState"] == state).then_some(form)
+        })
+        .await
+    }
+
+    async fn edit_persona(&self, persona: &str) {
+        self.ok("Hosting/EditBot", json!({"name": BOT, "persona": persona})).await;
+        self.form_in("STATE_DONE").await;
+    }
+
+    async fn undo(&self) {
+        self.ok("Hosting/UndoBotEdit", json!({"name": BOT})).await;
+        self.form_in("STATE_DONE").await;
+    }
+}
+
+#[test]
+fn persona_and_token_arrive_with_one_restart_and_one_undo_takes_both_back() {
+    run(async |bed| {
+        let (admin, owner) = start(bed, MANIFEST).await;
+        // A broken neighbour must not fail the edit.
+        bed.amend_reports("f/b", |report| report.set_state(State::CrashLooping));
+        bed.agents().create_agent(fleet_testbed::agent_request("f/b", |_| {})).await.unwrap();
+        let mut edit = with_token("We open at 8.", " 1:second\n");
+        edit["requestId"] = "same".into();
+        edit["etag"] = "0".into();
+        for _ in 0..2 {
+            assert_eq!(
+                owner.ok("Hosting/EditBot", edit.clone()).await["form"]["changeNumber"],
+                "1"
+            );
+        }
+        assert_eq!(owner.form_in("STATE_DONE").await["canUndo"], true);
+        assert_eq!(in_force(bed), ["We open at 8.", "1:second"]);
+        assert_eq!(bed.get_agent("f/a").await.starts, 2);
+        let audit = admin.ok("Audit/ListAuditEntries", json!({})).await.to_string();
+        assert!(audit.contains("spec.bot.persona") && !audit.contains("1:second"), "{audit}");
+        edit["requestId"] = "other".into();
+        owner.refused("Hosting/EditBot", edit, "ETAG_OUTDATED").await;
+
+        owner.undo().await;
+        assert_eq!(in_force(bed), ["We open at 9.", "1:first"]);
+        owner.refused("Hosting/UndoBotEdit", json!({"name": BOT}), "NOTHING_TO_UNDO").await;
+    });
+}
+
+#[test]
+fn a_failed_edit_is_put_back_and_its_token_does_not_return() {
+    run(async |bed| {
+        let (_, owner) = start(bed, MANIFEST).await;
+        bed.amend_reports("f/a", |report| {
+            if report.starts == 2 && report.state() == State::Ready {
+                report.set_state(State::CrashLooping);
+            }
+        });
+        owner.ok("Hosting/EditBot", with_token("We open at 8.", "1:wrong")).await;
+        assert_eq!(owner.form_in("STATE_STOPPED").await["persona"], "We open at 8.");
+        bed.wait_ready("f/a").await;
+        assert_eq!(in_force(bed), ["We open at 9.", "1:first"]);
+        owner.edit_persona("We open at 8.").await;
+        assert_eq!(in_force(bed), ["We open at 8.", "1:first"]);
+
+        // An edit overtakes an undo, and is undone as well.
+        owner.ok("Hosting/UndoBotEdit", json!({"name": BOT})).await;
+        owner.edit_persona("We open at 7.").await;
+        owner.undo().await;
+        assert_eq!(in_force(bed), ["We open at 9.", "1:first"]);
+    });
+}
+
+#[test]
+fn an_edit_opens_no_tool_and_touches_nothing_of_the_operator() {
+    run(async |bed| {
+        let (admin, owner) = start(bed, &MANIFEST.replace("#bot", "allow: shell")).await;
+        let of_channel = |edit: Value| json!({"channels": {"telegram": edit}});
+        for (mut edit, reason) in [
+            (json!({"audience": "AUDIENCE_ME"}), "EDIT_NOT_ALLOWED"),
+            (json!({"audience": "AUDIENCE_EVERYONE"}), "EDIT_NOT_ALLOWED"),
+            (json!({"persona": "x".repeat(20_000)}), "BOT_INVALID"),
+            (json!({"channels": {"slack": {}}}), "BOT_INVALID"),
+            (of_channel(json!({"invite": ["*"]})), "BOT_INVALID"),
+            (of_channel(json!({"invite": ["@ada"]})), "BOT_INVALID"),
+            (of_channel(json!({"credentials": {"MARK": "x"}})), "BOT_INVALID"),
+            (with_token("Hi", "Your token: MARK"), "BOT_INVALID"),
+            (with_token("Hi", "${MARK}"), "BOT_INVALID"),
+        ] {
+            edit["name"] = BOT.into();
+            assert!(!owner.refused("Hosting/EditBot", edit, reason).await.contains("MARK"));
+        }
+        owner.edit_persona("We open at 8.").await;
+        // The operator takes the shell away. Neither an undo nor a correction brings it back.
+        admin.apply(&MANIFEST.replace("#fleet", "secrets: [chat]")).await;
+        let edit = json!({"name": BOT, "persona": "Hi"});
+        owner.refused("Hosting/EditBot", edit, "CHANGE_IN_THE_WAY").await;
+        owner.refused("Hosting/UndoBotEdit", json!({"name": BOT}), "NOTHING_TO_UNDO").await;
+        owner.refused("Hosting/EditBot", with_token("Hi", "1:x"), "EDIT_NOT_ALLOWED").await;
+    });
+}
+
+#[test]
+fn a_plan_names_an_overwritten_edit_and_can_leave_keys_to_the_owner() {
+    run(async |bed| {
+        let (admin, owner) = start(bed, MANIFEST).await;
+        let plan =
+            async |text: &str| admin.ok("Manifest/PlanManifest", json!({"manifest": text})).await;
+        let warns = async |text: &str, key: &str| {
+            plan(text).await["notes"].to_string().contains(&format!("has edited `bot.{key}`"))
+        };
+        assert!(!warns(&MANIFEST.replace('9', "10"), "persona").await);
+        let invite = json!({"name": BOT, "channels": {"telegram": {"invite": ["4713"]}}});
+        owner.ok("Hosting/EditBot", invite).await;
+        owner.edit_persona("We open at 8.").await;
+        owner.edit_persona("We open at 7.").await;
+        owner.undo().await;
+        // The fleet forgets the changes of the owner.
+        for number in 0..=fleet_types::limits::FINISHED_CHANGES_MAX {
+            let fleet = json!({"name": "fleets/f", "labels": {"n": number.to_string()}});
+            admin.ok("Change/UpdateFleet", json!({"fleet": fleet, "updateMask": "labels"})).await;
+        }
+        admin.ok("Change/RestartFleet", json!({"fleet": "fleets/f"})).await;
+        admin.ok("Wait/WaitForChange", json!({"fleet": "fleets/f"})).await;
+        assert!(warns(MANIFEST, "persona").await && warns(MANIFEST, "audience").await);
+        assert!(!warns(&MANIFEST.replace('9', "8"), "persona").await);
+        let leaving = MANIFEST.replace("#bot", "leave_to_owner: [persona, audience]");
+        assert_ne!(plan(&leaving).await["hasChanges"], true);
+        let wrong = json!({"manifest": MANIFEST.replace("#bot", "leave_to_owner: allow")});
+        admin.refused("Manifest/PlanManifest", wrong, "an owner edits no `allow`").await;
+        admin.apply(MANIFEST).await;
+        assert!(!warns(&MANIFEST.replace('9', "10"), "persona").await);
+    });
+}
