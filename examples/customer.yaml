@@ -18,6 +18,9 @@ fleets:
     prices:
       main/*: { input: 4, output: 20 }
     cost_per_month: 50
+    currency: EUR
+    # The page tells the owner whom to ask.
+    contact: help@example.com
     agents:
       bot:
         runtime: openclaw
@@ -27,5 +30,7 @@ fleets:
           # Each guest has a separate conversation, and neither commands nor a shell.
           audience: everyone
           apology: Sorry, I cannot answer right now. Please call the café.
+          # A later `apply` keeps what the owner has written.
+          leave_to_owner: [persona, apology, audience]
           channels:
             whatsapp: {}

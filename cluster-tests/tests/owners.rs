@@ -142,6 +142,13 @@ fn an_owner_looks_after_a_bot_with_the_command_line() {
     for change in ["restart", "stop", "start", "get", "events"] {
         maria.sees(&format!("agent {change} cedar/bot"), "");
     }
+    maria.is_refused("agent edit-bot cedar/bot --persona=Hi", "--may edit");
+    cluster.ok(&["fleet", "suspend", "cedar", "--message", "May is unpaid"]);
+    maria.sees("agent get cedar/bot", "its fleet is suspended");
+    maria.sees("fleet summary", "suspended");
+    maria.is_refused("agent start cedar/bot", "May is unpaid");
+    cluster.ok(&["fleet", "resume", "cedar"]);
+    assert_eq!(cluster.agent("cedar/bot")["state"], "STATE_READY");
     maria.sees("fleet get cedar", "cedar");
     maria.sees("usage", "");
     let status = maria.run("status").out;

@@ -1,5 +1,6 @@
 //! Tests that are too slow for every run. `scripts/test --long` runs them.
 
+mod allowed_hosts;
 mod attachments;
 mod backup_faults;
 mod backup_servers;
@@ -8,15 +9,19 @@ mod balance;
 mod benchmarks;
 mod certificates;
 mod delegation;
+mod domain;
 pub mod hosting;
 mod many_agents;
 mod models;
 pub mod moving_in;
+mod new_owner;
 mod overview;
+mod own_programs;
 mod page;
 mod parity;
 pub mod programs;
 mod resting_gateways;
+mod sleeping_bot;
 mod sticky;
 mod stolen;
 mod upgrade;

@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Parser, Subcommand, ValueEnum};
-use fleet_client::{Client, Context};
+use clap::{Parser, Subcommand, ValueEnum, builder::NonEmptyStringValueParser};
+use fleet_client::{Client, Context, lookup::context_for_grant};
 use fleet_proto::v1::{
     self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
     ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest, SeparateFleetsRequest,
@@ -23,7 +23,7 @@ use crate::{
     args::{Global, seconds},
     client::{call, chosen_context, client_with, request_id},
     commands::web,
-    lookup::{list_fleets, list_nodes},
+    lookup::list_fleets,
     output::{self, age, columns, file, last, passed, print},
 };
 
@@ -45,7 +45,7 @@ enum Command {
     ///
     /// Example: `fleet-cluster access grant app --role caller --fleet shop --for 90d > app.json`
     #[command(aliases = ["create", "add"])]
-    Grant(Grant),
+    Grant(Box<Grant>),
     /// List the grants, without their tokens
     #[command(alias = "ls")]
     List,
@@ -87,6 +87,13 @@ struct Grant {
     /// Limit the rights to this fleet, which need not exist yet; may be repeated
     #[arg(long = "fleet", value_name = "FLEET", value_delimiter = ',')]
     fleets: Vec<String>,
+    /// Further right of an owner or a deployer; may be repeated
+    ///
+    /// With conversations, the holder reads and takes over the chats of guests, and blocks and
+    /// erases guests. With edit, the holder changes persona, apology, audience and tokens of bots.
+    #[arg(long, value_name = "RIGHT", value_delimiter = ',')]
+    #[arg(value_parser = ["conversations", "edit"])]
+    may: Vec<String>,
     /// Lifetime of the grant, like 12h or 90d, or `forever`
     #[arg(long = "for", default_value = "90d", value_parser = lifetime, value_name = "TIME")]
     lifetime: Lifetime,
@@ -95,9 +102,20 @@ struct Grant {
     token: bool,
     /// Print only a link to the page at this address, like `https://bots.example.com`
     ///
-    /// The link gives any browser the rights of the grant, until the grant ends.
+    /// Without --once, the link gives any browser the rights of the grant, until the grant ends.
     #[arg(long, value_parser = web::public_address, conflicts_with = "token", value_name = "URL")]
     page: Option<http::Uri>,
+    /// Make the link of --page an invitation, which works for one browser and within 7 days
+    #[arg(long, requires = "page")]
+    once: bool,
+    /// Print no token: the person with this verified address logs in; see `domain login`
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["token", "page", "save", "group"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    email: Option<String>,
+    /// Like --email, for all members of this group at the login provider
+    #[arg(long, conflicts_with_all = ["token", "page", "save"])]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Write into this new file, which only you can read, and not to standard output
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
@@ -134,37 +152,31 @@ fn role_name(role: GrantRole) -> String {
     role.as_str_name().trim_start_matches("GRANT_ROLE_").to_lowercase()
 }
 
+/// Returns the role with the further rights, such as `owner+edit`.
+fn rights(role: GrantRole, grant: &v1::Grant) -> String {
+    [&[role_name(role)], &grant.may[..]].concat().join("+")
+}
+
+/// Returns the people who log in to a grant; empty for a grant with a token.
+fn people(grant: &v1::Grant) -> String {
+    match grant.login_group.as_str() {
+        "" => grant.login_email.clone(),
+        group => format!("group {group}"),
+    }
+}
+
 fn fleets(grant: &v1::Grant) -> String {
     if grant.fleet_ids.is_empty() { "all".into() } else { grant.fleet_ids.join(",") }
 }
 
 fn expiry(grant: &v1::Grant) -> String {
-    let Some(at) = grant.expire_time else { return "never".into() };
+    let ends = [grant.expire_time, grant.invitation_expire_time].into_iter().flatten();
+    let Some(at) = ends.min_by_key(|it| it.seconds) else { return "never".into() };
+    let condition = if grant.expire_time == Some(at) { "" } else { " unless accepted" };
     match u64::try_from(at.seconds).unwrap_or(0).checked_sub(clock::now().0 / 1_000) {
-        Some(left) if left > 0 => format!("in {}", passed(left)),
+        Some(left) if left > 0 => format!("in {}{condition}", passed(left)),
         _ => "expired".into(),
     }
-}
-
-/// Returns the context of a new grant without its token. Only voters are its endpoints, because the
-/// node that gets a call sees the token.
-pub async fn context_for_grant(client: &Client, own: Context) -> Result<Context> {
-    let nodes = list_nodes(client).await?.nodes;
-    let (voters, workers): (Vec<_>, Vec<_>) =
-        nodes.into_iter().partition(|it| it.role() == v1::Role::Voter);
-    let members: Vec<String> = voters.into_iter().map(|node| node.api_address).collect();
-    let mut endpoints = own.endpoints;
-    endpoints.retain(|address| workers.iter().all(|worker| worker.api_address != *address));
-    if endpoints.is_empty() {
-        endpoints.clone_from(&members);
-    }
-    Ok(Context {
-        endpoints,
-        members,
-        certificate_pem: String::new(),
-        key_pem: String::new(),
-        ..own
-    })
 }
 
 /// Creates the temporary file that becomes `path`, which must not exist.
@@ -199,6 +211,10 @@ fn request(args: &Grant) -> CreateGrantRequest {
         grant_id: args.name.clone(),
         role: role.into(),
         fleet_ids: args.fleets.clone(),
+        may: args.may.clone(),
+        invitation: args.once,
+        login_email: args.email.clone().unwrap_or_default(),
+        login_group: args.group.clone().unwrap_or_default(),
         ttl: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
         never_expires: seconds.is_none(),
         request_id: request_id(),
@@ -210,8 +226,12 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     let new = args.save.as_deref().map(new_file).transpose()?;
     let context = context_for_grant(client, own).await?;
     let known = if args.fleets.is_empty() { Vec::new() } else { list_fleets(client).await?.fleets };
+    if args.once || args.email.is_some() || args.group.is_some() || !args.may.is_empty() {
+        fleet_manifest::older_leader::require_hosting(client).await?;
+    }
     let request = request(&args);
     let answer = call!(client, GrantServiceClient::create_grant, request).await?;
+    let people = answer.grant.as_ref().map(people).unwrap_or_default();
     let text = match &args.page {
         Some(url) => web::grant_link(url, &answer.token),
         None if args.token => answer.token,
@@ -222,6 +242,7 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
         Some((mut new, path)) => {
             writeln!(new, "{text}").map_err(Into::into).and_then(|()| file::save(new, path, false))
         }
+        None if !people.is_empty() => Ok(()),
         None => print_privately(&text),
     };
     written
@@ -231,9 +252,13 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
         eprintln!("note: there is no fleet {fleet} yet");
     }
     let grant = answer.grant.unwrap_or_default();
+    let next = match people.as_str() {
+        "" => "Its token cannot be shown again".into(),
+        people => format!("The page now lets {people} log in"),
+    };
     eprintln!(
-        "grant {name}: role {}, fleets {}, expires {}. Its token cannot be shown again.",
-        role_name(grant.role()),
+        "grant {name}: role {}, fleets {}, expires {}. {next}.",
+        rights(grant.role(), &grant),
         fleets(&grant),
         expiry(&grant)
     );
@@ -250,11 +275,15 @@ async fn list(global: &Global, client: &Client) -> Result<()> {
             break;
         }
     }
+    let has_logins = all.grants.iter().any(|it| !people(it).is_empty());
     let rows = all.grants.iter().map(|it| {
         let created = age(it.create_time.as_ref());
-        vec![last(&it.name).to_owned(), role_name(it.role()), fleets(it), expiry(it), created]
+        let row = [last(&it.name).into(), rights(it.role(), it), fleets(it), expiry(it), created];
+        row.into_iter().chain(has_logins.then(|| people(it))).collect()
     });
-    let table = |_| columns(&["GRANT", "ROLE", "FLEETS", "EXPIRES", "AGE"], rows);
+    let mut header = vec!["GRANT", "ROLE", "FLEETS", "EXPIRES", "AGE"];
+    header.extend(has_logins.then_some("LOGIN"));
+    let table = |_| columns(&header, rows);
     print(global.output, "ListGrantsResponse", &all, table)?;
     if all.certificates_end_time.is_none() {
         eprintln!("Contexts with certificates may do everything, until `access end-certificates`.");
@@ -268,7 +297,7 @@ async fn whoami(global: &Global, client: &Client) -> Result<()> {
     let grant = answer.grant.clone().unwrap_or_default();
     let facts = [
         ("name", answer.caller.clone()),
-        ("role", role_name(answer.role())),
+        ("role", rights(answer.role(), &grant)),
         ("fleets", fleets(&grant)),
         ("expires", answer.grant.as_ref().map(expiry).unwrap_or_default()),
     ];
@@ -291,7 +320,7 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
     let context = chosen_context(global, args.own_keys)?;
     let client = client_with(global, &context)?;
     match args.command {
-        Command::Grant(args) => grant(&client, context, args).await?,
+        Command::Grant(args) => grant(&client, context, *args).await?,
         Command::List => list(global, &client).await?,
         Command::Revoke { name } => {
             let request =

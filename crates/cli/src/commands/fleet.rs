@@ -1,5 +1,7 @@
 //! The `fleet` commands.
 
+use super::allowed_hosts::{self, AllowHosts, Reach, RemoveHosts};
+
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -27,6 +29,7 @@ use crate::{
             Mask, effect,
             follow::{Follow, Followed, Trial, awaited, until_done},
         },
+        hosting,
         manifest::delete,
         models,
         placement::{Wants, home_rule},
@@ -72,6 +75,9 @@ pub struct Definition {
     /// Further keys: fallback=ROUTE or ROUTE/MODEL, timeout=TIME, allowed_models=MODEL,
     /// query=NAME=VALUE, headers=NAME=VALUE, secret_headers=NAME=SECRET, key_header=NAME,
     /// ca_file=FILE, proxy=URL and proxy_secret=SECRET. Repeat a key for each entry of a list.
+    ///
+    /// The FORMAT http leads to any other API. It needs 'allow=METHOD /PATH', and takes user=NAME
+    /// for a Basic login.
     #[arg(long = "route", value_parser = routes::route, value_name = "ROUTE")]
     routes: Vec<(String, v1::ModelRoute)>,
     /// Most tokens that all agents together may use through routes on one day, like 50M; 0 for no
@@ -87,6 +93,12 @@ pub struct Definition {
     /// that ends in * stands for all models that begin alike. The price applies to later calls.
     #[arg(long = "price", value_parser = budgets::price, value_name = "PRICE")]
     prices: Vec<(String, v1::ModelPrice)>,
+    /// Currency of the prices and budgets, like EUR; no amount is converted
+    #[arg(long, value_name = "CODE")]
+    currency: Option<String>,
+    /// Way in which the owner reaches you, like a mail address; the page shows it
+    #[arg(long, value_name = "TEXT")]
+    contact: Option<String>,
     /// Fleet whose agents may give tasks to the agents of this fleet; may be repeated
     ///
     /// The agents of one fleet may call each other only if the fleet names itself. A caller can ask
@@ -102,6 +114,9 @@ pub struct Definition {
     /// Network of an agent that states none: all, internet or local [default: --max-network]
     #[arg(long, value_parser = bounds::fleet_network)]
     network: Option<i32>,
+    /// Allowed hosts of an agent that states neither hosts nor a network.
+    #[command(flatten)]
+    hosts: AllowHosts,
     /// Limits of an agent that states none.
     #[command(flatten)]
     limits: LimitOptions,
@@ -122,10 +137,13 @@ impl Definition {
         mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
         mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
         self.quota.write_fleet(fleet, mask);
-        mask.set("network", &mut fleet.network, self.network);
+        let reach = Reach::of(&mut fleet.network, &mut fleet.allowed_hosts);
+        reach.write(self.network, &self.hosts.allow_host, mask);
         self.limits.write_fleet(fleet, mask);
         self.bounds.write(fleet, mask);
         mask.extend("prices", &mut fleet.prices, unique("--price", self.prices)?);
+        mask.set("currency", &mut fleet.currency, self.currency);
+        mask.set("contact", &mut fleet.contact, self.contact);
         mask.set("chat_repeats", &mut fleet.chat_repeats, self.chat_repeats.map(Into::into));
         mask.add("callers", &mut fleet.callers, self.callers);
         // The cluster keeps the callers in this order.
@@ -163,6 +181,9 @@ pub struct UpdateFleet {
     /// Take no more tasks from the agents of this fleet; may be repeated
     #[arg(long, value_name = "FLEET", value_delimiter = ',')]
     remove_caller: Vec<String>,
+    /// The hosts that the fleet loses.
+    #[command(flatten)]
+    hosts: RemoveHosts,
     /// Remove all bounds, so that deployers may change routes, keys and budgets again
     #[arg(long, conflicts_with = "version")]
     remove_bounds: bool,
@@ -188,7 +209,7 @@ pub struct UpdateFleet {
 
 impl UpdateFleet {
     /// Removes from a fleet what the options name.
-    fn remove(&self, fleet: &mut v1::Fleet, mask: &mut Mask) {
+    fn remove(&self, fleet: &mut v1::Fleet, mask: &mut Mask) -> Result<()> {
         let name = &self.name;
         mask.set("bounds", &mut fleet.bounds, self.remove_bounds.then_some(None));
         mask.remove("labels", &mut fleet.labels, &self.remove_label);
@@ -207,6 +228,11 @@ impl UpdateFleet {
             eprintln!("note: fleet {name} has no caller {unknown}");
         }
         mask.drop("callers", &mut fleet.callers, &self.remove_caller);
+        let hosts = [&self.definition.hosts.allow_host, &self.hosts.remove_host];
+        if fleet.agents > 0 && hosts.iter().any(|it| !it.is_empty()) {
+            eprintln!("note: existing agents keep their hosts: use `agent update` or `apply`");
+        }
+        self.hosts.write(&mut fleet.allowed_hosts, mask)
     }
 }
 
@@ -259,6 +285,9 @@ pub enum Fleet {
     ///
     /// Example: `fleet-cluster fleet restart shop --at-once 2`
     Restart(RestartFleet),
+    /// The commands of an operator who hosts bots.
+    #[command(flatten)]
+    Hosting(hosting::Hosting),
     /// List the fleets
     #[command(alias = "ls")]
     List,
@@ -307,7 +336,7 @@ fn table(fleets: &[v1::Fleet]) -> String {
 }
 
 /// Returns a line for each known fact about a fleet.
-fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<v1::FleetBounds>) -> String {
+fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>) -> String {
     let in_force = fleet.in_force.as_ref().map(|_| {
         let name = last(&fleet.name);
         format!(
@@ -325,7 +354,8 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<v1::FleetBounds>)
         ("requests", requests(fleet.requests)),
         ("limits", limits(&fleet.limits.unwrap_or_default().into())),
         ("network", NetworkEntry(fleet.network).name().into()),
-        ("bounds", fleet.bounds.map(|it| bounds::in_words(it, used)).unwrap_or_default()),
+        ("hosts", allowed_hosts::line(fleet.allowed_hosts.as_ref())),
+        ("bounds", fleet.bounds.as_ref().map(|it| bounds::in_words(it, used)).unwrap_or_default()),
         ("version", fleet.runtime_version.clone()),
         ("nodes", if fleet.apart { "distinct".into() } else { String::new() }),
         ("spread by", fleet.spread_by.clone()),
@@ -337,6 +367,8 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<v1::FleetBounds>)
         ("health", route_health),
         ("budget", Limits::of_fleet(fleet).line()),
         ("prices", budgets::prices(&fleet.prices)),
+        ("currency", fleet.currency.clone()),
+        ("contact", fleet.contact.clone()),
         ("callers", fleet.callers.join(", ")),
         ("repeats", if fleet.chat_repeats == 0 { "" } else { fleet.chat_repeats().word() }.into()),
         // Only the names, because the values may be secrets.
@@ -370,7 +402,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     let name = args.name.clone();
     let before = get_fleet(client, &name).await?.fleet.unwrap_or_default();
     let (mut fleet, mut mask) = (before.clone(), Mask::default());
-    args.remove(&mut fleet, &mut mask);
+    args.remove(&mut fleet, &mut mask)?;
     args.definition.write(&mut fleet, &mut mask)?;
     older_leader::check(client, &[&fleet], &[]).await?;
     name_new_routes(&crate::output::note, &name, &before, &fleet);
@@ -462,6 +494,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         }
         Fleet::Update(args) => update(global, &client, *args).await?,
         Fleet::Restart(args) => restart(global, &client, args).await?,
+        Fleet::Hosting(command) => hosting::run(global, &client, command).await?,
         Fleet::List => {
             let all = list_fleets(&client).await?;
             print(global.output, "ListFleetsResponse", &all, |_| table(&all.fleets))?;
@@ -470,7 +503,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
             let answer = get_fleet(&client, &name).await?;
             let shown = answer.fleet.clone().unwrap_or_default();
             print(global.output, "GetFleetResponse", &answer, |_| {
-                sheet(&shown, routes::health(&answer.route_health), answer.bounds_used)
+                sheet(&shown, routes::health(&answer.route_health), answer.bounds_used.as_ref())
             })?;
         }
         Fleet::Delete { name, with_agents, timeout, purge: true } => {

@@ -53,9 +53,12 @@ pub struct Add {
     /// The kind of the target
     #[arg(value_enum, ignore_case = true)]
     kind: Kind,
-    /// Name of the notifier [default: its kind]
+    /// Name of the notifier [default: KIND, or FLEET-KIND]
     #[arg(long)]
     name: Option<String>,
+    /// Tell the target only of the problems of this fleet, as for its owner
+    #[arg(long)]
+    fleet: Option<String>,
     /// Id of the chat of Telegram, like -100123
     #[arg(long, allow_hyphen_values = true, required_if_eq("kind", "telegram"))]
     chat: Option<String>,
@@ -111,10 +114,16 @@ fn target(args: &Add) -> Result<NotifierTarget> {
 async fn add(client: &Client, args: Add) -> Result<()> {
     let target = target(&args)?;
     let signing_key = target.signing_key.clone();
-    let name = args.name.unwrap_or_else(|| short(target.kind().as_str_name()));
+    let mut usual_name = short(target.kind().as_str_name());
+    if let Some(fleet) = &args.fleet {
+        fleet_manifest::older_leader::require_hosting(client).await?;
+        usual_name = format!("{fleet}-{usual_name}");
+    }
+    let name = args.name.unwrap_or(usual_name);
     let request = CreateNotifierRequest {
         notifier_id: name.clone(),
         target: Some(target),
+        fleet: args.fleet.map(|fleet| format!("fleets/{fleet}")).unwrap_or_default(),
         request_id: request_id(),
     };
     call!(client, NotifierServiceClient::create_notifier, request).await?;
@@ -128,7 +137,10 @@ async fn add(client: &Client, args: Add) -> Result<()> {
 
 fn table(notifiers: &[Notifier]) -> String {
     let rows = notifiers.iter().map(|it| {
-        let kind = short(it.kind().as_str_name());
+        let mut kind = short(it.kind().as_str_name());
+        if !it.fleet.is_empty() {
+            kind = format!("{kind} for fleet {}", last(&it.fleet));
+        }
         vec![last(&it.name).to_owned(), kind, age(it.success_time.as_ref()), it.failure.clone()]
     });
     columns(&["NOTIFIER", "KIND", "LAST SENT", "FAILURE"], rows)

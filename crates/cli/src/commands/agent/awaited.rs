@@ -34,7 +34,7 @@ pub async fn wait_put_back(
 
 /// Waits until those agents of a request work that should run.
 pub async fn wait_all(client: &Client, agents: WaitForAgentsRequest, seconds: u64) -> Result<()> {
-    if agents.names.is_empty() {
+    if agents.names.is_empty() && agents.parent.is_empty() {
         return Ok(());
     }
     let request = WaitForAgentsRequest {

@@ -12,6 +12,7 @@ pub(super) mod connect;
 mod create;
 mod definition;
 mod delete;
+mod edit_bot;
 mod exec;
 mod home;
 mod import;
@@ -20,6 +21,7 @@ pub(super) mod logs;
 pub mod ready;
 mod reset_config;
 mod send;
+mod setup;
 mod several;
 pub mod sheet;
 pub mod update;
@@ -56,6 +58,13 @@ use update::UpdateAgent;
 /// The `agent` commands.
 #[derive(Subcommand)]
 pub enum Agent {
+    /// Edit the persona, apology, audience or token of a bot, as its owner can on the page
+    ///
+    /// Needs a grant with `--may edit`. A bot that fails with the edit gets its previous settings
+    /// back. Without options, the command shows the settings.
+    ///
+    /// Example: `fleet-cluster agent edit-bot cafe/bot --persona-file persona.md`
+    EditBot(Box<edit_bot::EditBot>),
     /// Create an agent and start it on a node with room
     ///
     /// Example: `fleet-cluster agent create demo/a1 --runtime exec -- sleep 1000`
@@ -300,6 +309,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::Exec(args) => return exec::run(&client, args).await,
         Agent::Login(args) => return channels::login(global, &client, args).await,
         Agent::Admit(args) => channels::admit(global, &client, args).await?,
+        Agent::EditBot(args) => edit_bot::run(global, &client, *args).await?,
         Agent::ResetConfig { agent } => reset_config::run(global, &client, &agent).await?,
         Agent::Send(args) => send::send(global, &client, args).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,
