@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use fleet_proto::v1::ManifestFile;
 use fleet_types::limits::{MANIFEST_CALL_FILES_BYTES_MAX, MANIFEST_CALL_FILES_MAX};
 
-use super::files::Folder;
+use super::files::{Folder, GitIgnored};
 
 /// Longest path of a file, in bytes.
 const PATH_BYTES_MAX: usize = 1_024;
@@ -17,6 +17,7 @@ const USE_BYTES: usize = 128;
 pub struct Attached {
     files: BTreeMap<String, ManifestFile>,
     used_bytes: usize,
+    has_gitignore: bool,
 }
 
 /// Returns one spelling for `a/b`, `./a//b` and `a/b/`. Only paths below the manifest begin with
@@ -53,11 +54,27 @@ impl Attached {
             let is_new = files.insert(key_of(&path), file).is_none();
             ensure!(is_new, "files[{index}].path: {path:?} is there twice: send each file once");
         }
-        Ok(Self { files, used_bytes: 0 })
+        let has_gitignore = files.keys().any(|key| key.ends_with("/.gitignore/"));
+        Ok(Self { files, used_bytes: 0, has_gitignore })
     }
 }
 
 impl Folder for Attached {
+    /// The sender chooses the files. A `.gitignore` among them shows that it may have sent all.
+    fn read_with(
+        &mut self,
+        from: &str,
+        ignored: GitIgnored,
+        add: &mut dyn FnMut(ManifestFile) -> Result<()>,
+    ) -> Result<()> {
+        ensure!(
+            ignored == GitIgnored::Store || !self.has_gitignore,
+            "gitignored: the server reads no .gitignore: send neither that file nor the files that \
+             it lists"
+        );
+        self.read(from, add)
+    }
+
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
         let folder = key_of(from);
         let mut is_found = false;

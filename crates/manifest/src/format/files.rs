@@ -23,6 +23,27 @@ pub trait Folder {
     /// # Errors
     /// When there is no such file, or when `add` fails.
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()>;
+
+    /// Works like [`Folder::read`], with a stated choice for the files that Git ignores.
+    ///
+    /// # Errors
+    /// As for [`Folder::read`].
+    fn read_with(
+        &mut self,
+        from: &str,
+        ignored: GitIgnored,
+        add: &mut dyn FnMut(ManifestFile) -> Result<()>,
+    ) -> Result<()>;
+}
+
+/// Treatment of the files in a folder that Git ignores.
+#[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GitIgnored {
+    /// The files are left out.
+    Skip,
+    /// The files are stored without a warning.
+    Store,
 }
 
 /// Time at which the node writes a file.
@@ -41,6 +62,8 @@ pub(crate) struct Settings {
     /// File or folder, relative to the manifest.
     #[serde(skip_serializing_if = "is_default")]
     from: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    gitignored: Option<GitIgnored>,
     #[serde(skip_serializing_if = "is_default")]
     write: Write,
     #[serde(skip_serializing_if = "is_default")]
@@ -139,13 +162,20 @@ impl Reading {
             }
         };
         match (&settings.from, &settings.text, &settings.base64) {
-            (Some(from), None, None) => beside.read(from, &mut |file| {
-                let path = match file.path.as_str() {
-                    "" => path.to_owned(),
-                    below => format!("{path}/{below}"),
+            (Some(from), None, None) => {
+                let mut add = |file: ManifestFile| {
+                    let path = match file.path.as_str() {
+                        "" => path.to_owned(),
+                        below => format!("{path}/{below}"),
+                    };
+                    self.add(&path, file.content, settings, file.executable)
                 };
-                self.add(&path, file.content, settings, file.executable)
-            }),
+                match settings.gitignored {
+                    Some(choice) => beside.read_with(from, choice, &mut add),
+                    None => beside.read(from, &mut add),
+                }
+            }
+            (None, ..) if settings.gitignored.is_some() => bail!("gitignored needs from"),
             (None, Some(text), None) => self.add(path, text.clone().into(), settings, false),
             (None, None, Some(coded)) => {
                 let coded: String = coded.split_whitespace().collect();
@@ -249,6 +279,7 @@ mod tests {
             ("a: {from: none}", "the call has no file"),
             ("a: {from: ./0}", "at most 1048576"),
             ("a: {from: z, text: x}", "exactly one"),
+            ("a: {text: x, gitignored: skip}", "needs from"),
             ("a: {text: x, write: twice}", "once"),
         ] {
             let why = stated(text, &mut folder).unwrap_err();

@@ -17,6 +17,7 @@ mod parts;
 pub mod prices;
 pub mod routes;
 pub(crate) mod schedules;
+mod setup;
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub use self::{
     bot::read_persona,
     contents::Contents,
     file::{File, FleetEntry},
-    files::{Folder, looks_like_path},
+    files::{Folder, GitIgnored, looks_like_path},
     limits::Limits,
 };
 use crate::session::Note;

@@ -3,25 +3,40 @@
 use std::{fs, io::Read, os::unix::fs::PermissionsExt, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
-use fleet_manifest::format::Folder;
+use fleet_manifest::format::{Folder, GitIgnored};
 use fleet_proto::v1::ManifestFile;
 use fleet_types::limits::FLEET_FILES_BYTES_MAX;
 use walkdir::WalkDir;
+
+use super::gitignore;
 
 /// The directory of a manifest.
 pub struct Directory<'a>(pub &'a Path);
 
 impl Folder for Directory<'_> {
-    /// Reads a file, or all files of a folder except those of git.
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
+        gitignore::warn(&self.0.join(from));
+        self.read_with(from, GitIgnored::Store, add)
+    }
+
+    /// Reads a file, or all files of a folder except those of git.
+    fn read_with(
+        &mut self,
+        from: &str,
+        ignored: GitIgnored,
+        add: &mut dyn FnMut(ManifestFile) -> Result<()>,
+    ) -> Result<()> {
         let reading = |path: &Path| format!("reading {}", path.display());
         let source = self.0.join(from);
         // The manifest may name a link. Links further down could lead to files that nobody meant.
         let source = source.canonicalize().with_context(|| reading(&source))?;
         let entries = WalkDir::new(&source).sort_by_file_name().into_iter();
         let mut is_found = false;
-        for entry in entries.filter_entry(|entry| entry.depth() == 0 || entry.file_name() != ".git")
-        {
+        let kept = (ignored == GitIgnored::Skip).then(|| gitignore::kept(&source)).transpose()?;
+        let is_kept = |path: &Path| {
+            !path.ends_with(".git") && kept.as_ref().is_none_or(|kept| kept.contains(path))
+        };
+        for entry in entries.filter_entry(|entry| entry.depth() == 0 || is_kept(entry.path())) {
             let entry = entry?;
             if entry.file_type().is_dir() {
                 continue;

@@ -10,6 +10,7 @@ pub mod apply;
 pub mod delete;
 pub mod disk;
 pub mod export;
+mod gitignore;
 pub mod plan;
 mod waits;
 

@@ -1,0 +1,97 @@
+//! Finds the files of a folder that Git ignores, because such files often hold keys.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Result, bail, ensure};
+use fleet_text::words::some_of;
+use ignore::WalkBuilder;
+
+use crate::output::note;
+
+/// Most files and folders that are visited. A fleet can store far fewer.
+const ENTRIES_MAX: usize = 100_000;
+
+/// Returns the files and folders from the absolute path `source` down that Git does not ignore.
+///
+/// The user's global rules do not count, so that a manifest has the same files for everybody.
+pub(super) fn kept(source: &Path) -> Result<BTreeSet<PathBuf>> {
+    let is_in_repository = source.ancestors().any(|folder| folder.join(".git").exists());
+    let mut walk = WalkBuilder::new(source);
+    walk.hidden(false).ignore(false).git_global(false);
+    // The rules of folders above a repository end at its root.
+    walk.require_git(is_in_repository).filter_entry(|entry| entry.file_name() != ".git");
+    let mut kept = BTreeSet::new();
+    for entry in walk.build() {
+        let entry = entry?;
+        if let Some(error) = entry.error() {
+            bail!("{error}: correct the line, or state `gitignored: store`");
+        }
+        kept.insert(entry.into_path());
+        let shown = source.display();
+        ensure!(kept.len() <= ENTRIES_MAX, "{shown} has too many files: name a smaller folder");
+    }
+    Ok(kept)
+}
+
+/// Returns the ignored files and folders, without the contents of these folders.
+fn ignored(source: &Path) -> Result<Vec<String>> {
+    let source = source.canonicalize()?;
+    let kept = kept(&source)?;
+    let mut names = Vec::new();
+    for folder in kept.iter().filter(|path| path.is_dir() && !path.is_symlink()) {
+        for entry in folder.read_dir()? {
+            let path = entry?.path();
+            if !kept.contains(&path) && !path.ends_with(".git") {
+                names.push(format!("{:?}", path.strip_prefix(&source)?.to_string_lossy()));
+            }
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Names the ignored files of a folder that is about to be stored.
+pub(super) fn warn(source: &Path) {
+    if !source.is_dir() {
+        return;
+    }
+    let shown = source.display();
+    match ignored(source) {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => note(format!(
+            "warning: Git ignores {} in {shown}, but the cluster stores and exports all files: write \
+             `gitignored: skip` or `gitignored: store` beside `from` in the manifest",
+            some_of(&names)
+        )),
+        Err(error) => note(format!("warning: {shown} may have files that Git ignores: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_rules_count_up_to_the_root_of_the_repository() {
+        let top = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = top.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        write(".gitignore", "*.py");
+        write("project/.git/info/exclude", "notes");
+        write("project/.gitignore", "\u{feff}.env*\r\n/app/venv/\r\n");
+        write("project/app/.gitignore", "!.env.example");
+        for name in [".env", ".env.example", "bot.py", "notes", "venv/a", "venv/b"] {
+            write(&format!("project/app/{name}"), "");
+        }
+        let names = ignored(&top.path().join("project/app")).unwrap();
+        assert_eq!(names.join(" "), r#"".env" "notes" "venv""#);
+    }
+}
