@@ -7,7 +7,7 @@ use fleet_proto::{
     error::invalid_field,
     v1::{
         ConnectionOpened, ConnectionStart, OpenConnectionRequest, OpenConnectionResponse,
-        open_connection_request, open_connection_response::Part,
+        agent::State, open_connection_request, open_connection_response::Part,
     },
 };
 use fleet_types::AgentId;
@@ -154,6 +154,13 @@ impl Host {
         };
         let wait = if start.public_path.is_empty() { WAKE_WAIT } else { PUBLIC_WAKE_WAIT };
         let target = self.reach_within(id, wait).await?;
+        if start.refuse_starting
+            && let Some(seen) = self.observed().of(id).filter(|it| it.state() == State::Starting)
+        {
+            return Err(
+                self.away(id, format!("it is starting: {}", seen.message).trim_end_matches(": "))
+            );
+        }
         let block = block(&target.assignment);
         let offset = u16::try_from(number).ok().filter(|offset| *offset < block.size);
         let Some(port) = offset.map(|offset| block.base + offset) else {

@@ -15,6 +15,7 @@ use super::{
     meter::Meter,
     request::Facts,
     target::Target,
+    upstream::LastTarget,
 };
 
 /// Default wait for the first output of a stream. OpenClaw gives up after 120 s or more.
@@ -50,7 +51,7 @@ impl Admitted<'_> {
     ) -> Result<Response<Body>, Failed> {
         let (route, model): (&str, &str) = target.names();
         let other_model: Option<&str> = Some(model).filter(|it| *it != self.facts.model);
-        let request: Request<()> =
+        let mut request: Request<()> =
             target.request(self.head, &self.call, other_model).map_err(|why| {
                 entry.failures.note_fault(&target.subject, &Fault::new(Cause::Provider, &why));
                 let status: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
@@ -69,6 +70,9 @@ impl Admitted<'_> {
         // Free calls say nothing about health, because they also succeed with an empty account.
         let attempt: Attempt =
             Attempt::new(target, meter, self.permit.is_some().then(|| entry.failures.clone()));
+        if is_last {
+            request.extensions_mut().insert(LastTarget);
+        }
         let sending = entry.upstream.send(request.map(|()| whole(body)), target.connection());
         attempt.run(sending, &self.facts, (!is_last).then(|| self.timeout_of(target))).await
     }

@@ -28,6 +28,14 @@ const AGENT_DOMAIN: &str = ".agent.invalid";
 /// Longest time to open a connection. This includes the wait for an agent that moves.
 const CONNECTING_MAX: Duration = Duration::from_secs(15);
 
+/// Further wait for an agent that starts or moves, if the call has no other target. The official
+/// libraries give up after 600 s.
+const START_WAIT: Duration = Duration::from_secs(290);
+
+/// Marks a request that has no further target, and therefore waits for an agent's start.
+#[derive(Clone)]
+pub(super) struct LastTarget;
+
 /// Pause between two attempts to reach an agent.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -45,12 +53,16 @@ pub(super) fn base_of(agent: &AgentId) -> String {
     format!("http://{}.{}{AGENT_DOMAIN}", agent.agent, agent.fleet)
 }
 
-async fn connect_agent(backend: &dyn Backend, uri: &Uri) -> Result<Box<dyn Connection>, Error> {
+async fn connect_agent(
+    backend: &dyn Backend,
+    uri: &Uri,
+    start_wait: Duration,
+) -> Result<Box<dyn Connection>, Error> {
     let names = uri.host().and_then(|host| host.strip_suffix(AGENT_DOMAIN)?.split_once('.'));
     let (agent, fleet) = names.ok_or("the address names no agent")?;
     let id = AgentId { fleet: fleet.parse()?, agent: agent.parse()? };
     // End a little earlier than the whole attempt, so that the caller learns the agent's reason.
-    let end = Instant::now() + CONNECTING_MAX / 3 * 2;
+    let end = Instant::now() + CONNECTING_MAX / 3 * 2 + start_wait;
     loop {
         match backend.open_route(&id).await {
             Err(refusal)
@@ -68,7 +80,8 @@ async fn connect_agent(backend: &dyn Backend, uri: &Uri) -> Result<Box<dyn Conne
 /// Opens connections to agents or to addresses.
 #[derive(Clone)]
 enum Connector {
-    Agents(Arc<dyn Backend>),
+    /// With the further wait for an agent's start.
+    Agents(Arc<dyn Backend>, Duration),
     Urls(Arc<Options>),
 }
 
@@ -85,7 +98,7 @@ impl tower::Service<Uri> for Connector {
         let connector: Self = self.clone();
         let connecting = async move {
             match &connector {
-                Self::Agents(backend) => connect_agent(backend.as_ref(), &uri).await,
+                Self::Agents(backend, wait) => connect_agent(backend.as_ref(), &uri, *wait).await,
                 Self::Urls(options) => {
                     Ok(Box::new(outbound::connect_with(&uri, options).await?)
                         as Box<dyn Connection>)
@@ -93,8 +106,10 @@ impl tower::Service<Uri> for Connector {
             }
         };
         // An agent may have to wake before its node opens the connection.
-        let waking =
-            Duration::from_secs(if matches!(self, Self::Agents(_)) { WAKE_SECONDS_MAX } else { 0 });
+        let waking = match self {
+            Self::Agents(_, wait) => Duration::from_secs(WAKE_SECONDS_MAX) + *wait,
+            Self::Urls(_) => Duration::ZERO,
+        };
         let limit = CONNECTING_MAX + waking;
         let late = move || format!("no connection within {} s", limit.as_secs());
         let timed = timeout(limit, connecting);
@@ -126,11 +141,17 @@ pub(super) struct Upstream {
     /// equal, so that no route uses a connection that only another route's CA has verified.
     to_urls: Mutex<HashMap<Options, (Pool, Instant)>>,
     to_agents: Pool,
+    /// The pool for requests with [`LastTarget`].
+    to_awaited_agents: Pool,
 }
 
 impl Upstream {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
-        Self { to_urls: Mutex::default(), to_agents: pool(Connector::Agents(backend)) }
+        Self {
+            to_urls: Mutex::default(),
+            to_agents: pool(Connector::Agents(backend.clone(), Duration::ZERO)),
+            to_awaited_agents: pool(Connector::Agents(backend, START_WAIT)),
+        }
     }
 
     fn pool_for(&self, options: Options) -> Pool {
@@ -160,6 +181,9 @@ impl Upstream {
         request
             .headers_mut()
             .insert(http::header::HOST, http::HeaderValue::from_static("localhost"));
-        self.to_agents.request(request).await
+        match request.extensions().get::<LastTarget>() {
+            Some(_) => self.to_awaited_agents.request(request).await,
+            None => self.to_agents.request(request).await,
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! Serves the HTTP listeners of this daemon: opens connections to agents, and asks the host.
 
+use std::net::SocketAddrV4;
+
 use fleet_control::auth::gate::ROUTE_HEADER;
-use fleet_ingress::{Backend, Connection, KeyHolder};
+use fleet_ingress::{Backend, Connection, KeyHolder, Outbound};
 use fleet_proto::{
     host::Addressee,
     resource,
@@ -10,7 +12,7 @@ use fleet_proto::{
         open_connection_request, open_connection_response,
     },
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, HostPort};
 use futures::{FutureExt, StreamExt, future::ready, stream};
 use tokio::{
     io::{AsyncWriteExt, duplex, split},
@@ -32,7 +34,7 @@ const PART_BYTES: usize = 64 * 1024;
 impl Backend for Agents {
     async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status> {
         let name = resource::agent(id);
-        let start = &ConnectionStart { name, port_offset: 0, public_path: path.to_owned() };
+        let start = &ConnectionStart { name, public_path: path.to_owned(), ..Default::default() };
         let open = |id: AgentId, answering| {
             let opened = async move {
                 let Answering::There(client, _) = answering else {
@@ -50,7 +52,9 @@ impl Backend for Agents {
     /// A worker connects through a voter, because only a voter can tell whether the worker has an
     /// agent with such a route.
     async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status> {
-        let start = &ConnectionStart { name: resource::agent(id), ..ConnectionStart::default() };
+        let name = resource::agent(id);
+        // A server of models listens while it loads its model, and answers with errors.
+        let start = &ConnectionStart { name, refuse_starting: true, ..ConnectionStart::default() };
         let open = |id: AgentId, answering| {
             let opened = async move {
                 let Answering::There(client, _) = answering else {
@@ -68,6 +72,14 @@ impl Backend for Agents {
             opened.boxed()
         };
         self.reach(&start.name, &MetadataMap::new(), open).await
+    }
+
+    async fn open_outbound(
+        &self,
+        client: SocketAddrV4,
+        host: &HostPort,
+    ) -> Result<Outbound, Status> {
+        self.host.open_outbound(client, host).await
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {

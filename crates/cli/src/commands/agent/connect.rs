@@ -162,7 +162,7 @@ pub fn browse(address: &str) {
 /// command.
 pub async fn run(client: &Client, args: Connect) -> Result<()> {
     let (_, name) = parse_agent(&args.agent)?;
-    let start = ConnectionStart { name, port_offset: args.agent_port, public_path: String::new() };
+    let start = ConnectionStart { name, port_offset: args.agent_port, ..Default::default() };
     // Fail at once if the agent cannot be reached.
     let (_, _, opened) = open(client, &start).await?;
     let listener = TcpListener::bind(("127.0.0.1", args.port)).await;
