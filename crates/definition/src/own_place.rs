@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use fleet_proto::{convert::setup::FOLDER, host::Assignment};
 use fleet_types::RuntimeName;
 
 use crate::{definition::Definition, registry::Runtimes};
@@ -57,6 +58,25 @@ pub fn instead(variable: &str) -> &'static str {
         "TMPDIR" => "each agent has a folder of its own for temporary files",
         _ => "other names are free",
     }
+}
+
+/// Tells an agent with a setup where the results and the downloads of the setup lie.
+pub(crate) fn add_for_setup(
+    environment: &mut BTreeMap<String, String>,
+    assignment: &Assignment,
+    home: &str,
+) {
+    if assignment.spec.as_ref().is_none_or(|spec| spec.setup.is_none()) {
+        return;
+    }
+    let current = format!("{home}/{FOLDER}/current");
+    let cache = format!("{home}/{FOLDER}/cache");
+    add(environment, PATH.into(), format!("{current}/bin"));
+    environment.insert("FLEET_SETUP_DIR".into(), current);
+    // The caches of pip and npm would otherwise be copied and backed up with HOME.
+    environment.entry("XDG_CACHE_HOME".into()).or_insert_with(|| cache.clone());
+    environment.entry("npm_config_cache".into()).or_insert_with(|| format!("{cache}/npm"));
+    environment.insert("FLEET_CACHE_DIR".into(), cache);
 }
 
 /// Adds an agent's own variables to those of its host and runtime, and returns the names of those

@@ -113,6 +113,10 @@ fn parse(text: &Text) -> Result<(RuntimeName, Definition), RuntimeError> {
     if definition.idle.has_exchanges() && definition.conversation.is_none() {
         return Err(value("idle.next_job, idle.suspend and idle.resume need conversation".into()));
     }
+    if definition.liveness.as_ref().is_some_and(|it| it.start_timeout_s > 0) {
+        return Err(value("liveness.start_timeout_s has no effect: move the key to policy".into()));
+    }
+    definition.home.skip.push(fleet_proto::convert::setup::FOLDER.into());
     Skip::new(&definition.home.skip).map_err(|e| value(format!("home.skip: {e}")))?;
     let reload = definition.secrets.reload.iter().flatten();
     if reload.count() > 0 && definition.probe.kind != ProbeKind::WebSocket {

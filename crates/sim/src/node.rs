@@ -33,6 +33,7 @@ pub(crate) struct Machine {
 fn policy() -> Policy {
     Policy {
         start_timeout_ms: 10_000,
+        start_advice: "",
         stop_timeout_ms: 500,
         backoff_min_ms: 100,
         backoff_max_ms: 2_000,

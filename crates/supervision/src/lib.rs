@@ -43,7 +43,7 @@ mod policy;
 pub mod rest;
 pub mod starts;
 
-pub use life::{Action, Event, Exit, Fault, HINDERED, Life, Past, State};
+pub use life::{Action, Event, Exit, Fault, HINDERED, Life, Past, SetupRun, State};
 pub use policy::Policy;
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! The state machine of one agent: states, events and actions.
 
+mod setup;
+
 use alloc::{collections::VecDeque, format, string::String, vec::Vec};
 
+pub use self::setup::SetupRun;
 use crate::{
     policy::Policy,
     starts::{ProcessorUsage, Timeout},
@@ -66,6 +69,13 @@ pub enum Event {
     Permit,
     /// The agent's process runs.
     Launched,
+    /// The launch has started the agent's setup, because the setup was due.
+    SetupLaunched(SetupRun),
+    /// The setup ended with an error. The adapter sends this event in place of [`Event::Exited`].
+    SetupFailed {
+        /// The exit status and the last output, in words.
+        why: String,
+    },
     /// The daemon found a process that an earlier daemon had started. The process may have ended
     /// since.
     Adopted,
@@ -118,8 +128,8 @@ pub enum Action {
     AskPermit,
     /// Return the permit, or leave the start queue.
     ReleasePermit,
-    /// Prepare and start the agent. The adapter answers with [`Event::Launched`] or
-    /// [`Event::LaunchFailed`].
+    /// Prepare and start the agent. The adapter answers with [`Event::Launched`],
+    /// [`Event::SetupLaunched`] or [`Event::LaunchFailed`].
     Launch,
     /// Prepare and start the agent's repair. The adapter answers as for [`Action::Launch`].
     Repair,
@@ -166,6 +176,8 @@ pub enum State {
     Waiting,
     /// The adapter prepares and starts the agent.
     Launching,
+    /// The agent's setup runs. A new launch follows its success.
+    SettingUp,
     /// The agent's process runs but has not been ready yet.
     Starting,
     /// The agent's repair runs, once, before the next start.
@@ -231,6 +243,8 @@ pub struct Life {
     /// yet.
     ended: bool,
     crashes_ms: VecDeque<u64>,
+    /// The setup that the last launch has started, unless the setup has failed since.
+    setup: Option<SetupRun>,
     message: String,
 }
 
@@ -254,6 +268,7 @@ impl Life {
             hindered: 0,
             ended: false,
             crashes_ms: VecDeque::new(),
+            setup: None,
             message: String::new(),
         }
     }
@@ -417,6 +432,7 @@ impl Life {
     }
 
     fn forgive(&mut self) {
+        self.setup = None;
         self.forget_crashes();
         self.ended = false;
         self.message.clear();
@@ -438,6 +454,8 @@ impl Life {
                 }
             }
             Event::Launched => self.on_launched(now_ms, &mut actions),
+            Event::SetupLaunched(run) => self.on_setup_launched(run, now_ms, &mut actions),
+            Event::SetupFailed { why } => self.on_setup_failed(&why, now_ms, &mut actions),
             Event::Adopted => {
                 if matches!(self.state, State::Stopped | State::CrashLooping) {
                     self.begin(now_ms);
@@ -483,7 +501,11 @@ impl Life {
             }
             // An agent that is being launched is stopped as soon as its process runs.
             State::Launching | State::Stopping | State::Emptying => self.next = Next::Stop,
-            State::Starting | State::Repairing | State::Ready | State::Unready => {
+            State::SettingUp
+            | State::Starting
+            | State::Repairing
+            | State::Ready
+            | State::Unready => {
                 self.message.clear();
                 self.stop(Next::Stop, now_ms, actions);
             }
@@ -497,7 +519,11 @@ impl Life {
             State::Waiting => {}
             State::Launching => (self.next, self.outdated) = (Next::Start, true),
             State::Stopping | State::Emptying => self.next = Next::Start,
-            State::Starting | State::Repairing | State::Ready | State::Unready => {
+            State::SettingUp
+            | State::Starting
+            | State::Repairing
+            | State::Ready
+            | State::Unready => {
                 self.stop(Next::Start, now_ms, actions);
             }
         }
@@ -516,6 +542,7 @@ impl Life {
 
     /// Enters the state in which the agent or its repair runs.
     fn begin(&mut self, now_ms: u64) {
+        self.setup = None;
         (self.failures, self.liveness_failures, self.ended) = (0, 0, false);
         let (state, timeout_ms) = match self.repair {
             true => (State::Repairing, self.policy.repair_timeout_ms),
@@ -635,7 +662,7 @@ impl Life {
     }
 
     fn on_over_limit(&mut self, why: String, now_ms: u64, actions: &mut Vec<Action>) {
-        if matches!(self.state, State::Starting | State::Ready | State::Unready) {
+        if self.probed() || self.state == State::SettingUp {
             self.message = why;
             // Kill the agent without draining, because it would go on exceeding the limit while it
             // drains.
@@ -666,6 +693,7 @@ impl Life {
                 };
                 self.empty(next, now_ms, actions);
             }
+            State::SettingUp => self.on_setup_exited(exit, now_ms, actions),
             // The repair did not run, so it is still due.
             State::Repairing if exit == Exit::Hindered => {
                 self.repaired = false;
@@ -720,11 +748,13 @@ impl Life {
             State::Starting => {
                 let why = core::mem::take(&mut self.message);
                 let seconds = self.policy.start_timeout_ms / 1_000;
-                self.message = format!("not ready within {seconds} s: {why}");
+                let advice = self.policy.start_advice;
+                self.message = format!("not ready within {seconds} s: {why}{advice}");
                 self.ended = true;
                 let next = self.crashed(Cure::Restart, now_ms);
                 self.stop(next, now_ms, actions);
             }
+            State::SettingUp => self.on_setup_timeout(now_ms, actions),
             State::Repairing => self.stop(Next::Start, now_ms, actions),
             // The agent has been ready for a whole healthy period.
             State::Ready => self.forget_crashes(),

@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 pub struct Policy {
     /// Longest time from launch to ready, in milliseconds.
     pub start_timeout_ms: u64,
+    /// End of the message about a start that took too long; may be empty.
+    pub start_advice: &'static str,
     /// Longest drain time after SIGTERM before the agent is killed, in milliseconds.
     pub stop_timeout_ms: u64,
     /// First pause after the agent ended by itself, in milliseconds. The pause doubles each time.

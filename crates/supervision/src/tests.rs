@@ -3,12 +3,14 @@
 use proptest::prelude::*;
 
 use crate::{
-    Action, Event, Exit, Fault, HINDERED, Life, Past, Policy, State, starts::ProcessorUsage,
+    Action, Event, Exit, Fault, HINDERED, Life, Past, Policy, SetupRun, State,
+    starts::ProcessorUsage,
 };
 
 fn policy() -> Policy {
     Policy {
         start_timeout_ms: 1_000,
+        start_advice: "",
         stop_timeout_ms: 500,
         backoff_min_ms: 100,
         backoff_max_ms: 800,
@@ -530,6 +532,44 @@ fn pauses_differ_by_up_to_a_quarter() {
     assert_eq!((pause(0), pause(u32::MAX)), (200, 250));
 }
 
+fn setup(has_succeeded: bool) -> Event {
+    Event::SetupLaunched(SetupRun { timeout_ms: 5_000, has_succeeded })
+}
+
+/// Lets a setup run until the event `end`, and returns the next state.
+fn run_setup(life: &mut Life, has_succeeded: bool, end: &Event) -> State {
+    let now_ms = life.deadline().unwrap_or(0);
+    for event in [Event::Want, Event::Time, Event::Permit, setup(has_succeeded), Event::ProbeOk] {
+        life.on(event, now_ms, 0);
+    }
+    assert!(!life.probed());
+    for event in [end.clone(), Event::Exited(Exit::Signal(15)), Event::Emptied] {
+        life.on(event, now_ms + 5_000, 0);
+    }
+    life.state()
+}
+
+#[test]
+fn only_a_setup_that_has_succeeded_before_is_tried_again() {
+    for (end, words) in [(Event::SetupFailed { why: "X".into() }, "X"), (Event::Time, "of 5 s")] {
+        assert_eq!(run_setup(&mut Life::new(policy()), false, &end), State::CrashLooping);
+        let mut life = Life::new(policy());
+        for _ in 0..20 {
+            run_setup(&mut life, true, &end);
+            assert!(life.comes_again() && life.message().ends_with(words), "{life:?}");
+        }
+    }
+}
+
+#[test]
+fn a_setup_that_stays_due_after_its_success_forms_no_loop() {
+    let mut life = Life::new(policy());
+    let success = Event::Exited(Exit::Code(0));
+    assert_eq!(run_setup(&mut life, false, &success), State::Waiting);
+    assert!(!life.comes_again());
+    assert_eq!(run_setup(&mut life, true, &success), State::CrashLooping);
+}
+
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         Just(Event::Want),
@@ -537,6 +577,8 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::Restart),
         Just(Event::Permit),
         Just(Event::Launched),
+        any::<bool>().prop_map(setup),
+        Just(Event::SetupFailed { why: "no".into() }),
         Just(Event::Adopted),
         prop_oneof![Just(Fault::Agent), Just(Fault::Lasting), Just(Fault::Node)]
             .prop_map(|fault| Event::LaunchFailed { why: "no".into(), fault }),
@@ -550,6 +592,7 @@ fn event() -> impl Strategy<Value = Event> {
         Just(Event::LivenessOk),
         Just(Event::LivenessFailed { why: "no".into() }),
         prop_oneof![
+            Just(Exit::Code(0)),
             Just(Exit::Code(1)),
             Just(Exit::Code(64)),
             Just(Exit::Code(78)),

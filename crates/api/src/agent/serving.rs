@@ -2,7 +2,7 @@
 
 use fleet_core::{
     AgentSpec,
-    rules::{RULES_OF_DIRECTIVES, RULES_OF_MODEL_PROPERTIES},
+    rules::{RULES_OF_DIRECTIVES, RULES_OF_MODEL_PROPERTIES, RULES_OF_SETUP},
 };
 use fleet_definition::directives;
 use fleet_proto::error::invalid_field;
@@ -27,6 +27,9 @@ impl Api {
         }
         if merged[directives::KEY].get("model").is_some() {
             self.check_node_rules(RULES_OF_MODEL_PROPERTIES)?;
+        }
+        if spec.setup.is_some() || merged["probe"].get("start_timeout_s").is_some() {
+            self.check_node_rules(RULES_OF_SETUP)?;
         }
         self.check_stored_paths(spec, &merged)?;
         self.check_open_ports(spec)?;

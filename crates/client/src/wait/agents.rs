@@ -50,6 +50,8 @@ struct Look {
     awaited: Vec<String>,
     /// True if an awaited agent has a node.
     has_placed: bool,
+    /// Longest time that an awaited agent states for its setup and its start.
+    extra_start: Duration,
     /// Importance of the agent that the response describes.
     rank: Rank,
 }
@@ -79,6 +81,7 @@ impl Look {
         };
         self.awaited.push(name.into());
         self.has_placed |= agent.placement.is_some();
+        self.extra_start = self.extra_start.max(Duration::from_secs(agent.extra_start_seconds));
         if rank <= self.rank {
             return;
         }
@@ -211,7 +214,7 @@ impl Agents {
         if on_trial || look.awaited.len() < self.awaited.len() {
             self.advanced = Instant::now();
         }
-        let stall_max = if look.has_placed { STALL_MAX } else { UNPLACED_MAX };
+        let stall_max = if look.has_placed { STALL_MAX + look.extra_start } else { UNPLACED_MAX };
         let is_stalled = self.request.end_when_stalled && self.advanced.elapsed() >= stall_max;
         let verdict = match look.rank {
             Rank::None => Verdict::Done,

@@ -36,6 +36,14 @@ pub struct HostView<'a> {
 }
 
 impl HostView<'_> {
+    /// Returns the time that an agent states for its setup and its start, in seconds.
+    pub fn extra_start_seconds(state: &State, runtimes: &Runtimes, agent: &Agent) -> u64 {
+        let of_fleet = state.fleets().get(&agent.id.fleet).map_or("", |fleet| &fleet.config);
+        let spec = &agent.spec;
+        runtimes.stated_start_timeout_s(&spec.runtime, [of_fleet, &spec.config])
+            + spec.setup.as_ref().map_or(0, |setup| setup.seconds_max())
+    }
+
     fn secrets_in_bot_environment(&self, spec: &AgentSpec) -> Option<Vec<SecretName>> {
         let bot = fleet_proto::convert::bots::bot(spec.bot.as_deref()?);
         let settings = self.runtimes.bot_settings(spec.runtime.as_str(), &bot).ok()?;
@@ -116,6 +124,10 @@ impl Hosts for HostView<'_> {
             Cost::Live if !self.knows_live_changes(agent) => Cost::Restart,
             cost => cost,
         }
+    }
+
+    fn extra_start_ms(&self, agent: &Agent) -> u64 {
+        Self::extra_start_seconds(self.state, self.runtimes, agent) * 1_000
     }
 
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool {

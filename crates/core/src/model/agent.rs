@@ -3,16 +3,17 @@
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
-    AgentClass, AgentId, Epoch, Generation, Labels, NodeId, PortBlock, ResourceLimits, Resources,
-    Revision, RuntimeName, SecretName, Timestamp,
+    AgentClass, AgentId, Epoch, Generation, HostList, Labels, NodeId, PortBlock, ResourceLimits,
+    Resources, Revision, RuntimeName, SecretName, Timestamp,
 };
 
 use crate::{
-    model::{Bot, Edits, Fleet, Quota, Shared, Wants},
+    model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants},
     rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_BOTS, RULES_OF_BUNDLES, RULES_OF_IDLING, RULES_OF_MODELS,
-        RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SEPARATION,
-        RULES_OF_TASKS, RULES_OF_WEBHOOKS, needed_if,
+        RULES_OF_AGENT_SECRETS, RULES_OF_ALLOWED_HOSTS, RULES_OF_BOTS, RULES_OF_BUNDLES,
+        RULES_OF_IDLING, RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS,
+        RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SEPARATION, RULES_OF_SETUP, RULES_OF_TASKS,
+        RULES_OF_WEBHOOKS, needed_if,
     },
 };
 
@@ -64,12 +65,18 @@ pub struct AgentSpec {
     pub quota: Quota,
     /// Addresses that the agent may connect to.
     pub network: Network,
+    /// Hosts that the agent may reach through the proxy of its node; none for no proxy.
+    ///
+    /// With a list, `network` is local. So a node that ignores the list allows less, never more.
+    pub allowed_hosts: Option<HostList>,
     /// Treatment of the agent while it has nothing to do; none for the default of its runtime.
     pub idle: Option<Idle>,
     /// The owner's words about the work that the agent does.
     pub description: String,
     /// Settings of an agent that chats with people.
     pub bot: Option<Box<Bot>>,
+    /// Command that prepares the agent before it starts.
+    pub setup: Option<Box<Setup>>,
 }
 
 /// Treatment of an agent while it has nothing to do.
@@ -123,9 +130,11 @@ impl AgentSpec {
             tokens_per_day: 0,
             quota: Quota::default(),
             network: Network::All,
+            allowed_hosts: None,
             idle: None,
             description: String::new(),
             bot: None,
+            setup: None,
         }
     }
 
@@ -164,9 +173,11 @@ impl AgentSpec {
             tokens_per_day,
             quota,
             network,
+            allowed_hosts,
             idle,
             description,
             bot,
+            setup,
         } = self;
         wants
             .min_rules()
@@ -177,12 +188,14 @@ impl AgentSpec {
             .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
             .max(quota.min_rules())
             .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
+            .max(needed_if(allowed_hosts.is_some(), RULES_OF_ALLOWED_HOSTS))
             .max(needed_if(idle.is_some(), RULES_OF_IDLING))
             .max(needed_if(!description.is_empty(), RULES_OF_TASKS))
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
             .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
             .max(needed_if(!open_ports.is_empty(), RULES_OF_SEPARATION))
             .max(needed_if(bot.is_some(), RULES_OF_BOTS))
+            .max(needed_if(setup.is_some(), RULES_OF_SETUP))
     }
 }
 

@@ -61,9 +61,11 @@ impl AgentSpec {
             tokens_per_day,
             quota,
             network,
+            allowed_hosts,
             idle,
             description,
             bot,
+            setup,
         } = self;
         let Wants {
             requests,
@@ -74,6 +76,9 @@ impl AgentSpec {
             spread_by,
             home,
         } = wants;
+        // A process gets the variables of the proxy at its start.
+        let of_hosts =
+            if allowed_hosts.is_some() == new.allowed_hosts.is_some() { Free } else { Restart };
         let fields = [
             ("runtime", Fixed, *runtime != new.runtime),
             ("class", Fixed, *class != new.class),
@@ -106,9 +111,11 @@ impl AgentSpec {
             ("cost_per_month", Free, quota.cost_per_month != new.quota.cost_per_month),
             ("calls_per_minute", Free, quota.calls_per_minute != new.quota.calls_per_minute),
             ("network", Restart, *network != new.network),
+            ("allowed_hosts", of_hosts, *allowed_hosts != new.allowed_hosts),
             ("idle", Restart, *idle != new.idle),
             ("description", Free, *description != new.description),
             ("bot", Restart, *bot != new.bot),
+            ("setup", Restart, *setup != new.setup),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }

@@ -164,7 +164,8 @@ impl Task {
 
     /// Starts to wait for the next scan of HOME, if the size of HOME is limited.
     pub(super) fn scan_home_next(&mut self) {
-        let Some(plan) = self.plan.clone().filter(|_| self.life.probed()) else {
+        let may_write = self.life.probed() || self.life.state() == State::SettingUp;
+        let Some(plan) = self.plan.clone().filter(|_| may_write) else {
             self.home_scan = None;
             if self.life.at_rest() {
                 // Other programs may write to HOME while the agent is stopped. The agent is not

@@ -74,6 +74,7 @@ impl Task {
                 memory_kills,
                 version,
                 refused_edits,
+                setup,
             }) => {
                 self.load_served(&assignment);
                 if let Some(file) = plan.shared_file.as_ref().filter(|_| !refused_edits.is_empty())
@@ -88,10 +89,11 @@ impl Task {
                 self.was_probed = false;
                 self.take_plan(plan);
                 self.watch_memory();
-                self.starts += u32::from(!self.is_repair);
+                self.is_setup = setup.is_some();
+                self.starts += u32::from(!self.is_repair && !self.is_setup);
                 self.double_run.clear();
                 self.ports_taken.clear();
-                Event::Launched
+                setup.map_or(Event::Launched, Event::SetupLaunched)
             }
             Err(Refusal { why, fault, ports_taken }) => {
                 // The agent may have received other ports since the launch began.
@@ -137,7 +139,7 @@ impl Task {
         if stillborn || exit == Err(LAUNCH_HINDERED.into()) {
             self.distrust_group();
         }
-        Some(Event::Exited(match exit {
+        let exit = match exit {
             // The kernel may kill only a child process. A shell reports this with its exit code.
             Ok(KILL) | Err(KILLED_BELOW) if was_killed => {
                 let limited = watch.is_some_and(|watch| watch.is_limited());
@@ -146,7 +148,11 @@ impl Task {
             Ok(signal) => Exit::Signal(signal),
             Err(code) if self.was_hindered(child.as_ref(), code) => Exit::Hindered,
             Err(code) => Exit::Code(code),
-        }))
+        };
+        Some(match self.life.state() {
+            State::SettingUp => super::setup::ended(exit, &self.log),
+            _ => Event::Exited(exit),
+        })
     }
 
     /// Returns whether an event is an exit that neither the host nor the node has caused.
@@ -169,6 +175,9 @@ impl Task {
     fn take_plan(&mut self, plan: Arc<Plan>) {
         if plan.limits.log_bytes > 0 {
             self.log = self.log.clone().of_at_most(plan.limits.log_bytes);
+        }
+        if let Ok(definition) = self.node.context.definition(&self.assignment) {
+            self.life.follow(definition.policy_with(&plan.probe));
         }
         self.plan = Some(plan);
     }

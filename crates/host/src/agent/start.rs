@@ -1,13 +1,18 @@
 //! Starts one process of an agent.
 
-use std::{io::ErrorKind::NotFound, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, io::ErrorKind::NotFound, path::PathBuf, sync::Arc, time::Duration,
+};
 
-use fleet_definition::launch_plan::{Plan, Prepared, Refusal, block};
+use fleet_definition::{
+    launch_plan::{Plan, Prepared, Refusal, block},
+    versions::Installed,
+};
 use fleet_process::{
     Child, Group, GroupError, LaunchSpec, LeaseCheck, LogFile, holders, signal_or_code,
 };
-use fleet_proto::host::Assignment;
-use fleet_supervision::Fault;
+use fleet_proto::{host::Assignment, v1::File};
+use fleet_supervision::{Fault, SetupRun};
 use fleet_types::{AgentId, ResourceLimits};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +21,7 @@ use crate::{
     agent::{
         context::{ClassContext, NodeState},
         memory::{limit_swap, with_default_limit},
-        preflight,
+        preflight, setup,
         start_key::StartKey,
     },
     homes::marks::Mark,
@@ -115,6 +120,8 @@ pub(crate) struct Launched {
     pub(crate) version: String,
     /// Dotted keys whose edits the launch has undone because the agent refuses them.
     pub(crate) refused_edits: Vec<String>,
+    /// Set if the process is the agent's setup.
+    pub(crate) setup: Option<SetupRun>,
 }
 
 /// Limits an agent's empty control group and its groups of version 1. `before` holds the limits in
@@ -161,16 +168,12 @@ fn secret_environment(
 
 /// Writes the files that the owner states into the agent's HOME.
 fn give_files(
-    node: &NodeState,
+    files: &BTreeMap<String, File>,
     assignment: &Assignment,
     home: &std::path::Path,
 ) -> Result<(), Refusal> {
     use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-    let files = node.context.home_files(assignment, |digests| {
-        let files = node.file_sets.read(digests);
-        files.map_err(|e| Refusal::new(Fault::Node, format!("reading its files: {e}")))
-    })?;
-    home_files::write(home, assignment.uid, &files).map_err(|error| match error.kind() {
+    home_files::write(home, assignment.uid, files).map_err(|error| match error.kind() {
         StorageFull | QuotaExceeded | ReadOnlyFilesystem => {
             Refusal::new(Fault::Node, format!("cannot write its file {error}"))
         }
@@ -182,6 +185,32 @@ fn give_files(
             Refusal::new(Fault::Lasting, why)
         }
     })
+}
+
+/// Prepares a HOME that has arrived, and returns the launch of the agent or of its setup.
+fn prepare(
+    node: &NodeState,
+    id: &AgentId,
+    assignment: &Assignment,
+    installed: &Installed,
+    repair: bool,
+    crashes: usize,
+) -> Result<(Prepared, Option<SetupRun>), Refusal> {
+    let needs_check = node.fit_home(id, assignment, &installed.version)?;
+    let files = node.context.home_files(assignment, |digests| {
+        let files = node.file_sets.read(digests);
+        files.map_err(|e| Refusal::new(Fault::Node, format!("reading its files: {e}")))
+    })?;
+    let (mut prepared, setup) = setup::prepare(node, id, assignment, installed, &files, repair)?;
+    prepared.launch.environment.extend(secret_environment(node, assignment)?);
+    if node.context.definition(assignment)?.tuning.is_some() {
+        super::tuning::prepare(&mut prepared.launch, crashes);
+    }
+    prepared.preflight = prepared.preflight.filter(|_| needs_check);
+    give_files(&files, assignment, &prepared.plan.home)?;
+    node.homes.note_start(id, assignment)?;
+    check_ports(assignment)?;
+    Ok((prepared, setup))
 }
 
 /// Prepares an agent and starts its process.
@@ -219,19 +248,11 @@ pub(crate) async fn launch(
         }
         state.homes.arrive(&id, &assignment, &runtime, &transfer)?;
         let installed = state.installed(&id, &assignment, used_version)?;
-        let needs_check = state.fit_home(&id, &assignment, &installed.version)?;
-        let mut prepared = state.context.prepare(&id, &assignment, &installed, repair)?;
-        prepared.launch.environment.extend(secret_environment(&state, &assignment)?);
-        if state.context.definition(&assignment)?.tuning.is_some() {
-            super::tuning::prepare(&mut prepared.launch, crashes);
-        }
-        prepared.preflight = prepared.preflight.filter(|_| needs_check);
-        give_files(&state, &assignment, &prepared.plan.home)?;
-        state.homes.note_start(&id, &assignment)?;
-        check_ports(&assignment)?;
-        Ok((prepared, installed.version))
+        Ok((prepare(&state, &id, &assignment, &installed, repair, crashes)?, installed.version))
     });
-    let (prepared, version) = prepared.await??;
+    let ((prepared, setup), version) = prepared.await??;
+    // With the key of a helper, a new daemon never takes the setup for the agent.
+    let key = StartKey { start: if setup.is_some() { 0 } else { number }, ..key };
     let Prepared { mut launch, repair: command, preflight, refused_edits, plan, .. } = prepared;
     if let Some(command) = command.filter(|_| repair) {
         // A file without the refused edits is the repair, and the runtime's own would change more.
@@ -257,7 +278,8 @@ pub(crate) async fn launch(
     let child = class.launcher.launch(&key.to_string(), &launch, &log, &group).await;
     let child = child.map_err(|e| of_node(format!("starting failed: {e}")))?;
     let plan = Arc::new(plan);
-    Ok(Launched { child, assignment: given, plan, limited, memory_kills, version, refused_edits })
+    let assignment = given;
+    Ok(Launched { child, assignment, plan, limited, memory_kills, version, refused_edits, setup })
 }
 
 /// Works like [`Group::renew`], also if the group still has processes.

@@ -20,7 +20,7 @@ impl Task {
     pub(super) fn report(&self) {
         let state = match self.life.state() {
             State::Stopped => Reported::Stopped,
-            State::Waiting | State::Launching => Reported::Provisioning,
+            State::Waiting | State::Launching | State::SettingUp => Reported::Provisioning,
             State::Starting | State::Repairing => Reported::Starting,
             State::Ready => Reported::Ready,
             State::Unready => Reported::Unready,
@@ -59,7 +59,7 @@ impl Task {
             generation: self.assignment.generation,
             state: state.into(),
             message,
-            pid: self.child.as_ref().map_or(0, Child::pid),
+            pid: self.child.as_ref().filter(|_| !self.is_setup).map_or(0, Child::pid),
             starts: self.starts,
             double_run: self.double_run.clone(),
             ports_taken: self.ports_taken.clone(),
@@ -79,6 +79,7 @@ impl Task {
             is_unresponsive: state == Reported::Ready && self.customers.is_unresponsive(),
             // `report` adds these fields.
             is_in_chat: false,
+            refused_hosts: Vec::new(),
             failing: None,
             since_ms: 0,
         };

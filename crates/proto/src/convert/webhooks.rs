@@ -1,6 +1,6 @@
 //! Reads the paths on which an agent gets webhooks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tonic::Status;
 
@@ -8,7 +8,7 @@ use super::api::check_words;
 use crate::error::invalid_field;
 
 /// Checks the form of a public or stored path.
-pub(super) fn check_path(field: &str, path: &str) -> Result<(), Status> {
+fn check_path(field: &str, path: &str) -> Result<(), Status> {
     let is_whole: bool = path.starts_with('/') && path.chars().all(|it| it.is_ascii_graphic());
     let above: &str = path.strip_suffix("/*").unwrap_or(path);
     if !is_whole || above.contains(['*', '?', '#', '%', ';', '\\']) {
@@ -16,6 +16,27 @@ pub(super) fn check_path(field: &str, path: &str) -> Result<(), Status> {
         return Err(invalid_field("PATH_INVALID", field, path, why));
     }
     Ok(())
+}
+
+/// Reads the paths that an agent offers to callers outside the cluster.
+pub(super) fn parse_public_paths(
+    paths: &BTreeMap<String, u32>,
+    ports: u16,
+) -> Result<Box<[(String, u16)]>, Status> {
+    let field = "agent.spec.public_paths";
+    check_words(field, paths.keys())?;
+    let parse = |(path, port): (&String, &u32)| {
+        let invalid = |why: String| invalid_field("PATH_INVALID", field, path, why);
+        check_path(field, path)?;
+        match u16::try_from(*port).ok().filter(|port| *port < ports) {
+            Some(port) => Ok((path.clone(), port)),
+            None => Err(invalid(format!(
+                "port {port} is too large: the agent has {ports} ports, from 0 to {}",
+                ports - 1
+            ))),
+        }
+    };
+    paths.iter().map(parse).collect()
 }
 
 /// Reads the stored paths of an agent. Returns them sorted, and each once.

@@ -9,6 +9,7 @@ use fleet_types::units;
 
 use crate::{
     args::{Configuration, pair, unique},
+    commands::allowed_hosts::{AllowHosts, Reach},
     commands::{bounds::LimitOptions, change::Mask, idle, models, placement::Wants},
 };
 
@@ -21,6 +22,9 @@ pub struct Definition {
     /// The settings of a bot.
     #[command(flatten)]
     pub bot: super::bot::BotOptions,
+    /// The setup.
+    #[command(flatten)]
+    pub setup: super::setup::SetupOptions,
     /// The work that the agent does, in one line; other agents choose by this text; '' for none
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
@@ -65,6 +69,9 @@ pub struct Definition {
     /// routes of its fleet) [default: the fleet's network]
     #[arg(long, value_parser = models::network)]
     pub network: Option<i32>,
+    /// The allowed hosts.
+    #[command(flatten)]
+    pub hosts: AllowHosts,
     /// Treatment of the agent while it has nothing to do: stay, doze, sleep or default [default:
     /// doze for OpenClaw, otherwise stay]
     ///
@@ -122,6 +129,7 @@ impl Definition {
     pub fn write(self, spec: &mut AgentSpec, mask: &mut Mask) -> Result<()> {
         mask.set("config_json", &mut spec.config_json, self.configuration.read()?);
         self.bot.write(spec, mask)?;
+        self.setup.write(spec, mask)?;
         let command = Some(self.command).filter(|words| !words.is_empty());
         mask.set("command", &mut spec.command, command);
         mask.extend("environment", &mut spec.environment, unique("--env", self.environment)?);
@@ -138,7 +146,8 @@ impl Definition {
         mask.set("model", &mut spec.model, self.model);
         mask.set("tokens_per_day", &mut spec.tokens_per_day, self.tokens_per_day);
         self.quota.write_agent(spec, mask);
-        mask.set("network", &mut spec.network, self.network);
+        let reach = Reach::of(&mut spec.network, &mut spec.allowed_hosts);
+        reach.write(self.network, &self.hosts.allow_host, mask);
         mask.set("idle", &mut spec.idle, self.idle);
         mask.set("ports", &mut spec.ports, self.ports);
         mask.set("priority", &mut spec.priority, self.priority);

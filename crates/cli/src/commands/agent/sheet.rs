@@ -16,6 +16,7 @@ use super::{
     ready::state,
 };
 use crate::{
+    commands::allowed_hosts,
     commands::change::words::field,
     commands::idle,
     commands::placement::home_rule,
@@ -100,9 +101,11 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         cost_per_month: _,
         calls_per_minute: _,
         network: _,
+        allowed_hosts: hosts,
         idle: _,
         description,
         bot,
+        setup,
     } = spec;
     let public = public_paths.iter().map(|(path, port)| match port {
         0 => path.clone(),
@@ -114,6 +117,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("description", description.clone()),
         ("runtime", format!("{runtime} {version}").trim_end().to_owned()),
         ("command", command_line(command)),
+        ("setup", setup.as_ref().map(super::setup::lines).unwrap_or_default()),
         // Only the names, because the values may be secrets.
         ("environment", variables.join(" ")),
         ("secrets", labels(secret_environment)),
@@ -126,6 +130,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         ("bot", bot.as_ref().map(super::bot::lines).unwrap_or_default()),
         ("budget", Limits::of_agent(spec).line()),
         ("network", network_name(spec.network()).into()),
+        ("hosts", allowed_hosts::line(hosts.as_ref())),
         ("idle", idle::idle_name(spec.idle()).into()),
         ("labels", labels(own_labels)),
         ("only on", labels(node_labels)),
@@ -271,6 +276,7 @@ pub fn sheet(agent: &Agent) -> String {
     lines.push(("hidden", output::hidden(agent.values_hidden)));
     lines.push(("from fleet", from_fleet(agent)));
     lines.push(("not in force", pending(agent)));
+    lines.extend(allowed_hosts::refusals(agent));
     for it in &agent.missing_tuning {
         lines.push(("lacks tuning", format!("{}: {} ({})", it.part, it.consequence, it.cause)));
     }

@@ -98,6 +98,11 @@ pub trait Hosts {
     /// Returns whether the node `to` has a copy of an agent's HOME, or cannot make one.
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool;
 
+    /// Returns the time that an agent states for its setup and its start, in milliseconds.
+    fn extra_start_ms(&self, _agent: &Agent) -> u64 {
+        0
+    }
+
     /// Describes the work that an agent finishes before a change ends its process; none if the
     /// process may end now.
     fn awaited_work(&self, _agent: &Agent, _change: &Rollout) -> Option<String> {
@@ -321,7 +326,10 @@ impl<H: Hosts> Look<'_, H> {
         };
         let why = waits_for(self.draft, tally, &left);
         let counts = [tally.waiting.len(), tally.unproven.len()];
-        let stalled_ms = watch.note(change, counts, why.clone(), left.is_queued, self.times);
+        let on_trial = tally.unproven.iter().map(|(position, _)| &self.draft.agents[*position]);
+        let extra_ms = on_trial.map(|agent| self.hosts.extra_start_ms(agent)).max().unwrap_or(0);
+        let stalled_ms =
+            watch.note(change, counts, why.clone(), left.is_queued, extra_ms, self.times);
         // An agent that is ready at last may finish its trial.
         let mut healths = tally.unproven.iter().map(|(_, health)| health).peekable();
         let is_proving = healths.peek().is_some() && healths.all(|it| *it == Health::Proving);

@@ -160,13 +160,14 @@ impl Watch {
     /// Notes how far a running change is, and returns for how long it has been overdue.
     ///
     /// `is_queued` says that the change only waits for other changes, which have limits of their
-    /// own.
+    /// own. `extra_start_ms` is the time that the agents on trial state for their starts.
     pub(super) fn note(
         &mut self,
         change: &Rollout,
         [waiting, on_trial]: [usize; 2],
         waits_for: String,
         is_queued: bool,
+        extra_start_ms: u64,
         times: &Times,
     ) -> u64 {
         let steps_left = 2 * waiting + on_trial;
@@ -177,7 +178,7 @@ impl Watch {
             (*since, *progress) = (change.since, fresh());
         }
         let waited_ms = times.steady_ms - progress.advanced_ms;
-        progress.stalled_ms = waited_ms.saturating_sub(times.trial_of(change));
+        progress.stalled_ms = waited_ms.saturating_sub(times.trial_of(change) + extra_start_ms);
         (progress.on_trial, progress.waits_for) = (on_trial, waits_for);
         progress.stalled_ms
     }

@@ -1,0 +1,146 @@
+//! The setup of an agent runs before its program, and a slow server gets its time.
+
+use std::{fs, thread};
+
+use cluster_tests::{CALM, Cluster, Said, host_of, until};
+
+use crate::models::{assert_answer, call, shell};
+
+const TIMERS: &str = "change_trial_ms = 500, home_copy_pause_ms = 500";
+
+/// The setup counts its runs, needs the "server" `online`, and builds the agent's program.
+const MANIFEST: &str = r#"
+fleets:
+  f:
+    agents:
+      a:
+        runtime: command
+        command: [built]
+        files: {app: {from: app, gitignored: skip}}
+        setup: |
+          echo run >>runs
+          test "$(id -u)" != 0
+          test -z "$(ls -A "$FLEET_SETUP_DIR")"
+          cat SHARED/online
+          touch "$FLEET_CACHE_DIR/$FLEET_NODE_NAME"
+          install -D app/bot "$FLEET_SETUP_DIR/bin/built"
+          bash -n app/bot
+"#;
+
+/// Listens at once, but answers with 503 until the file `loaded` exists, as llama.cpp does.
+const SERVER: &str = r#"
+import http.server, os
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.send_response(200 if os.path.exists("loaded") else 503)
+        self.end_headers()
+        self.wfile.write(b'{"id": "hello"}')
+    do_POST = do_GET
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT_BASE"])), Handler).serve_forever()
+"#;
+
+#[track_caller]
+pub fn assert_said(said: &Said, code: i32, text: &str) {
+    assert!(said.code == code && (said.err.contains(text) || said.out.contains(text)), "{said:?}");
+}
+
+fn await_message(cluster: &Cluster, agent: &str, text: &str) {
+    until(30, text, || cluster.agent(agent).to_string().contains(text).then_some(()));
+}
+
+#[test]
+fn a_failed_setup_is_put_back_and_a_new_node_repeats_a_good_one() {
+    let cluster = Cluster::hosts(2).timers(TIMERS).form(2, CALM);
+    let shared = cluster.shared();
+    let write = |path: &str, text: &str| fs::write(shared.join(path), text).unwrap();
+    fs::create_dir(shared.join("app")).unwrap();
+    write("app/.gitignore", ".env");
+    write("app/.env", "KEY=swordfish");
+    write("online", "");
+    let manifest = MANIFEST.replace("SHARED", shared.to_str().unwrap());
+    let unstated =
+        manifest.replace("from: app, gitignored: skip", &format!("from: {:?}", shared.join("app")));
+    assert_said(&cluster.cli_with(&["plan", "-"], &unstated), 1, "Git ignores \".env\"");
+    write("f.yaml", &manifest);
+    let apply = |program: &str| {
+        write("app/bot", &format!("#!/bin/sh\n{program} $(wc -l <runs)\n"));
+        cluster.cli(&["apply", shared.join("f.yaml").to_str().unwrap()])
+    };
+    let answer = || {
+        cluster.wait_ready_anywhere("f/a", 60);
+        cluster.ok(&["agent", "send", "f/a", "hello"]).trim().to_owned()
+    };
+    assert_said(&apply("if"), 1, "syntax error");
+    assert_said(&apply("echo first"), 0, "");
+    assert!(!cluster.ok(&["export", "f"]).contains("swordfish"));
+    cluster.ok(&["agent", "restart", "f/a"]);
+    assert_eq!(answer(), "first 2");
+    assert_said(&apply("if"), 1, "syntax error");
+    assert_eq!(answer(), "first 3", "the way back needs no further run");
+    assert_said(&apply("echo second"), 0, "");
+    assert_eq!(answer(), "second 4");
+    fs::remove_file(shared.join("online")).unwrap();
+    cluster.ok(&["change", "undo", "f"]);
+    assert_eq!(answer(), "first 4");
+
+    let other = format!("n{}", 3 - host_of(&cluster.agent("f/a")));
+    cluster.ok(&["agent", "move", "--now", "--no-wait", "f/a", &other]);
+    await_message(&cluster, "f/a", "online: No such file");
+    write("online", "");
+    assert!(answer().starts_with("first"));
+    assert_eq!(shell(&cluster, "f/a", "ls $FLEET_CACHE_DIR").out.trim(), other);
+}
+
+#[test]
+fn a_setup_that_hangs_is_never_ready_and_can_be_ended() {
+    let mut cluster = Cluster::hosts(1).timers(TIMERS).form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    let setup = "--setup=echo working; sleep infinity";
+    cluster.ok(&[
+        "agent",
+        "create",
+        "f/a",
+        "--runtime=exec",
+        "--no-wait",
+        setup,
+        "--",
+        "sleep",
+        "1d",
+    ]);
+    let await_runs = |cluster: &Cluster, count: usize| {
+        let runs = || cluster.cli(&["agent", "logs", "f/a"]).out.matches("working").count();
+        until(30, "a run of the setup", || (runs() >= count).then_some(()));
+        await_message(cluster, "f/a", "its setup runs");
+    };
+    await_runs(&cluster, 1);
+    cluster.end(1, "KILL");
+    cluster.start(1);
+    await_runs(&cluster, 2);
+    cluster.ok(&["agent", "update", "f/a", "--setup="]);
+    let late = cluster.cli(&["agent", "update", "f/a", setup, "--setup-timeout=1s"]);
+    assert_said(&late, 1, "its timeout of 1 s");
+    cluster.wait_ready_anywhere("f/a", 30);
+}
+
+#[test]
+fn a_server_has_its_start_timeout_and_its_route_waits() {
+    let cluster = Cluster::hosts(1).timers(TIMERS).form(1, CALM);
+    cluster.ok(&["fleet", "create", "f", "--route", "main:api=openai,agent=f/model"]);
+    cluster.create_sleeper("f/a");
+    let probe =
+        |time: &str| format!("--config={{probe: {{kind: 'http', start_timeout_s: '{time}'}}}}");
+    let create = ["agent", "create", "f/model", "--runtime=exec", "--no-wait", &probe("1h")];
+    cluster.ok(&[&create[..], &["--", "python3", "-c", SERVER]].concat());
+    await_message(&cluster, "f/model", "answered 503");
+    let operator = cluster.operator();
+    // The pause lets the call arrive first. A later call must succeed as well.
+    let load = ["agent", "exec", "f/model", "--", "sh", "-c", "sleep 2; touch loaded"];
+    let loading = thread::spawn(move || operator.run(&load, ""));
+    assert_answer(&call(&cluster, "f/a", "main/chat/completions", "m", false), 200, "hello");
+    loading.join().unwrap();
+
+    let late = cluster.cli(&["agent", "update", "f/a", &probe("1s")]);
+    assert_said(&late, 1, "not ready within 1 s");
+    assert_said(&late, 1, "probe.start_timeout_s");
+}

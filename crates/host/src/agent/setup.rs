@@ -1,0 +1,127 @@
+//! Launches the setup of an agent in place of its program, if the setup is due.
+//!
+//! Each run fills an empty folder, so that a success shows that the next node can do the same. The
+//! result before it stays, so that a change is put back without a download.
+//!
+//! | path in HOME | content | copied |
+//! |---|---|---|
+//! | `.fleet-setup/current`, `previous` | results, each with a stamp once it is complete | no |
+//! | `.fleet-setup/cache` | downloads that all runs share | no |
+//! | `.fleet-setup-inputs` | digest of the inputs of the last success, on any node | yes |
+//!
+//! The daemon only reads here. `setup.sh` writes, under the agent's confinement. A new daemon
+//! adopts no setup, but runs it again.
+
+use std::{collections::BTreeMap, path::Path};
+
+use fleet_definition::{
+    launch_plan::{Prepared, Refusal},
+    versions::Installed,
+};
+use fleet_process::{HomeFolder, LogFile};
+use fleet_proto::{
+    convert::{
+        api::home,
+        files::digest,
+        setup::{FOLDER, parse},
+    },
+    host::Assignment,
+    v1::{AgentSpec, File},
+};
+use fleet_supervision::{Event, Exit, Fault, SetupRun};
+use fleet_types::AgentId;
+
+use crate::{agent::context::NodeState, node::log_watch::words_in};
+
+const SHELL: &str = "/bin/sh";
+const SCRIPT: &str = include_str!("setup.sh");
+/// Name of the script, with which its own lines in the log begin.
+const SCRIPT_NAME: &str = "fleet-setup";
+const STAMP_FILE: &str = ".fleet-done";
+const INPUTS_FILE: &str = ".fleet-setup-inputs";
+/// Largest content of these two files that is read, in bytes.
+const DIGEST_BYTES_MAX: u64 = 64;
+
+/// Returns the digest of everything whose change makes the setup run again.
+///
+/// The values of secrets are left out, so that a new key needs no server of packages. So are files
+/// that are written once, because they belong to the agent.
+fn digest_of_inputs(spec: &AgentSpec, files: &BTreeMap<String, File>) -> String {
+    let command = spec.setup.as_ref().map(|setup| &setup.command);
+    let texts = serde_json::json!([command, spec.version, spec.environment]).to_string();
+    let files = files.iter().filter(|(_, file)| !file.once).flat_map(|(path, file)| {
+        let mode = if file.executable { "x" } else { "" };
+        [path.as_bytes(), mode.as_bytes(), file.content.as_slice()]
+    });
+    digest(files.chain([texts.as_bytes()]))
+}
+
+/// Prepares the launch of an agent, or of its setup if a run is returned. This blocks.
+pub(super) fn prepare(
+    node: &NodeState,
+    id: &AgentId,
+    assignment: &Assignment,
+    installed: &Installed,
+    files: &BTreeMap<String, File>,
+    is_repair: bool,
+) -> Result<(Prepared, Option<SetupRun>), Refusal> {
+    let prepare = |it: &Assignment| node.context.prepare(id, it, installed, is_repair);
+    let Some(spec @ AgentSpec { setup: Some(setup), .. }) = &assignment.spec else {
+        return Ok((prepare(assignment)?, None));
+    };
+    let setup = parse(setup.clone()).map_err(|it| Refusal::new(Fault::Lasting, it.message()))?;
+    let home = home(id);
+    let holds = |folder: &str, name: &str, expected: &str| {
+        let folder = HomeFolder::open(Path::new(&home), Path::new(folder), assignment.uid);
+        let text = folder.and_then(|folder| folder.read(name, DIGEST_BYTES_MAX));
+        text.is_ok_and(|text| text.as_deref() == Some(expected))
+    };
+    let inputs = digest_of_inputs(spec, files);
+    let place = format!("{} {} {}", node.context.cluster, node.context.node, assignment.uid);
+    let stamp = digest([inputs.as_bytes(), place.as_bytes()]);
+    if holds(&format!("{FOLDER}/current"), STAMP_FILE, &stamp) {
+        return Ok((prepare(assignment)?, None));
+    }
+    // The agent's own program may exist only after the setup.
+    let spec = AgentSpec { command: vec![SHELL.into()], ..spec.clone() };
+    let mut prepared = prepare(&Assignment { spec: Some(spec), ..assignment.clone() })?;
+    let words = [SHELL, "-c", SCRIPT, SCRIPT_NAME, &inputs, &stamp, &setup.command];
+    prepared.launch.command = words.map(String::from).into();
+    prepared.repair = None;
+    let has_succeeded = holds("", INPUTS_FILE, &inputs);
+    Ok((prepared, Some(SetupRun { timeout_ms: setup.seconds_max() * 1_000, has_succeeded })))
+}
+
+/// Returns the event for the end of a setup. A failure quotes the setup's last output.
+pub(super) fn ended(exit: Exit, log: &LogFile) -> Event {
+    if !matches!(exit, Exit::Code(1..)) {
+        return Event::Exited(exit);
+    }
+    let tail = log.tail(4).map(|(bytes, _)| bytes).unwrap_or_default();
+    let tail = String::from_utf8_lossy(&tail);
+    match tail.lines().rfind(|line| !line.trim().is_empty()) {
+        Some(line) if !line.starts_with(SCRIPT_NAME) => {
+            Event::SetupFailed { why: format!("{exit}: {}", words_in(line)) }
+        }
+        _ => Event::Exited(exit),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::v1::Setup;
+
+    use super::*;
+
+    #[test]
+    fn the_digest_of_inputs_stays_the_same_so_that_an_upgrade_repeats_no_setup() {
+        let spec = AgentSpec {
+            setup: Some(Setup { command: "make".into(), timeout_seconds: 5 }),
+            environment: [("A".into(), "b".into())].into(),
+            ..AgentSpec::default()
+        };
+        let file = |once| File { content: b"text".into(), once, ..File::default() };
+        let files = [("code".into(), file(false)), ("notes".into(), file(true))].into();
+        assert_eq!(digest_of_inputs(&spec, &files), "6baad5bc6534d7410f712e25e4702d6e");
+    }
+}

@@ -1,0 +1,50 @@
+//! Conversions of the setup of an agent, for the API and for the disk.
+
+use fleet_core::model::Setup;
+use fleet_types::limits::{COMMAND_WORD_BYTES_MAX, START_TIMEOUT_S_MAX};
+use tonic::Status;
+
+use crate::{error::invalid_field, storage, v1};
+
+/// Folder in HOME that holds the results of the setup. Copies and backups lack the folder.
+pub const FOLDER: &str = ".fleet-setup";
+
+/// Checks a setup of the API.
+///
+/// # Errors
+/// Returns `INVALID_ARGUMENT` with the field and advice.
+pub fn parse(setup: v1::Setup) -> Result<Box<Setup>, Status> {
+    let v1::Setup { command, timeout_seconds } = setup;
+    let invalid = |why: &str| invalid_field("COMMAND_INVALID", "agent.spec.setup.command", "", why);
+    if command.trim().is_empty() {
+        return Err(invalid("is empty: state a command, or leave the setup out"));
+    }
+    if command.contains('\0') {
+        return Err(invalid("holds a NUL, which no shell can read: remove it"));
+    }
+    if command.len() > COMMAND_WORD_BYTES_MAX {
+        return Err(invalid(&format!(
+            "has {} bytes, and at most {COMMAND_WORD_BYTES_MAX} are possible: put a long script \
+             into `files`",
+            command.len()
+        )));
+    }
+    if timeout_seconds > START_TIMEOUT_S_MAX {
+        let field = "agent.spec.setup.timeout_seconds";
+        let why = format!("{timeout_seconds} s is too long: use at most {START_TIMEOUT_S_MAX} s");
+        return Err(invalid_field("LIMIT_REACHED", field, &timeout_seconds.to_string(), why));
+    }
+    Ok(Box::new(Setup { command, timeout_seconds }))
+}
+
+pub(super) fn show(setup: &Setup) -> v1::Setup {
+    v1::Setup { command: setup.command.clone(), timeout_seconds: setup.timeout_seconds }
+}
+
+pub(super) fn put(setup: &Setup) -> storage::Setup {
+    storage::Setup { command: setup.command.clone(), timeout_seconds: setup.timeout_seconds }
+}
+
+pub(super) fn get(setup: storage::Setup) -> Setup {
+    Setup { command: setup.command, timeout_seconds: setup.timeout_seconds }
+}
