@@ -35,6 +35,8 @@ fleets:
           - /bin/sh
           - -c
           - exec /opt/litellm/bin/litellm --host 127.0.0.1 --port "$PORT_BASE" --config litellm.yaml
+        config:
+          probe: { kind: tcp, start_timeout_s: 5m }
         wants: { memory_bytes: 1G }
   shop:
     models:
