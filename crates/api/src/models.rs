@@ -4,7 +4,10 @@ use fleet_client::outbound::parse_roots;
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
     model::{Models, Network, allows_model},
-    rules::{RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS},
+    rules::{
+        RULES_OF_ALLOWED_HOSTS, RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_ROUTE_OPTIONS,
+        RULES_OF_TASKS,
+    },
 };
 use fleet_proto::error::{invalid_field, status};
 use fleet_types::SecretName;
@@ -92,6 +95,9 @@ impl Api {
         if models.has_route_options() {
             self.check_node_rules(RULES_OF_ROUTE_OPTIONS)?;
         }
+        if models.plain_routes().next().is_some() {
+            self.check_node_rules(fleet_core::rules::RULES_OF_PLAIN_ROUTES)?;
+        }
         for (name, route) in &models.routes {
             if !route.options.ca.is_empty() && parse_roots(&route.options.ca).is_none() {
                 let why: &str =
@@ -116,6 +122,9 @@ impl Api {
         if !spec.description.is_empty() {
             self.check_node_rules(RULES_OF_TASKS)?;
         }
+        if spec.allowed_hosts.is_some() {
+            self.check_node_rules(RULES_OF_ALLOWED_HOSTS)?;
+        }
         if spec.network != Network::All {
             self.check_node_rules(RULES_OF_NETWORKS)?;
         }
@@ -127,6 +136,12 @@ impl Api {
                  `fleet-cluster fleet update --route`",
                 spec.model
             );
+            return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
+        }
+        if let Some((name, _)) =
+            models.plain_routes().find(|it| Some(it.0) == spec.route().as_ref())
+        {
+            let why = format!("route {name} has `api: http`, and no models: name another route");
             return Err(invalid_field("MODEL_INVALID", "agent.spec.model", &spec.model, why));
         }
         self.check_quota("agent.spec", spec.quota, models)?;

@@ -14,6 +14,7 @@
 //! - `assignments`: the agents that the leader wants here.
 //! - `homes`: copies of HOMEs, and the HOME with which an agent arrives here.
 //! - `agent`: the task that runs one agent.
+//! - `proxy`: the connections of agents with `allowed_hosts`.
 //! - `host`: the coordinator of all tasks.
 //! - `access`: connections, messages and commands from elsewhere.
 //! - [`home_service`]: the gRPC interface with which other nodes copy HOMEs.
@@ -54,6 +55,7 @@ mod homes;
 mod host;
 pub mod lease;
 mod node;
+mod proxy;
 pub mod service;
 
 pub use access::{Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running};
@@ -67,6 +69,7 @@ pub use homes::demands::Outcome as CopyOutcome;
 pub use host::{Host, HostOptions, readiness::Readiness};
 pub use lease::{egress, guard, renewal};
 pub use node::{disk, log_cleanup::cut_logs, memory, reserved_ports, task_files};
+pub use proxy::Outbound;
 
 /// The host's decisions that need no process. The scripted host of the tests shares them, so that
 /// both hosts refuse the same calls.

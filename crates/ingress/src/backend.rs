@@ -1,10 +1,10 @@
 //! Everything that the HTTP listeners need from their node.
 
-use std::sync::Arc;
+use std::{net::SocketAddrV4, sync::Arc};
 
 use fleet_core::model::{Price, TokenCounts};
 use fleet_proto::{host::Addressee, v1::Member};
-use fleet_types::AgentId;
+use fleet_types::{AgentId, HostPort};
 use futures::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -35,6 +35,14 @@ pub struct KeyHolder {
     pub book_usage: BookUsage,
 }
 
+/// A connection of an agent to one of its allowed hosts.
+pub struct Outbound {
+    /// The connection.
+    pub stream: Box<dyn Connection>,
+    /// Completes when the agent's lease or list no longer allows the connection.
+    pub revoked: BoxFuture<'static, ()>,
+}
+
 /// The node behind the listeners.
 #[tonic::async_trait]
 pub trait Backend: Send + Sync {
@@ -50,6 +58,17 @@ pub trait Backend: Send + Sync {
     /// # Errors
     /// If there is no such agent, or if the agent cannot be reached now.
     async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status>;
+
+    /// Connects the agent that calls from `client` to one of its allowed hosts.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` unless the host is allowed, `RESOURCE_EXHAUSTED` at a limit of
+    /// connections, and `UNAVAILABLE` if the host cannot be reached.
+    async fn open_outbound(
+        &self,
+        client: SocketAddrV4,
+        host: &HostPort,
+    ) -> Result<Outbound, Status>;
 
     /// Returns the agent of this node that has a key; none if there is no such agent, or if the
     /// agent has no lease.

@@ -8,6 +8,7 @@
 //!
 //! - `backend`: everything that the listeners need from their node.
 //! - [`http_api`]: tasks, chat and MCP over HTTP, for agents and for the holders of grants.
+//! - `proxy`: the HTTP proxy for agents with `allowed_hosts`.
 //! - [`models`]: passes the calls of agents on to providers of models.
 //! - [`webhooks`]: passes requests from outside the cluster on to agents.
 #![forbid(unsafe_code)]
@@ -15,6 +16,7 @@
 mod backend;
 pub mod http_api;
 pub mod models;
+mod proxy;
 pub mod webhooks;
 
-pub use backend::{Backend, Connection, KeyHolder};
+pub use backend::{Backend, Connection, KeyHolder, Outbound};

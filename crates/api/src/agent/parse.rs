@@ -106,7 +106,8 @@ impl Api {
         let mut spec = convert::parse_agent_spec(stated.cloned(), block_size)?;
         spec.shared = fleet.shared.clone();
         spec.limits = spec.limits.or(fleet.models.defaults.limits);
-        if !states_network {
+        if !states_network && spec.allowed_hosts.is_none() {
+            spec.allowed_hosts = fleet.models.default_hosts().cloned();
             spec.network = fleet.models.default_network();
         }
         if spec.priority == 0 {

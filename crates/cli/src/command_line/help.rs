@@ -69,10 +69,11 @@ const DEFINITION: &[Group] = &[
         "tokens-per-day tokens-per-month cost-per-day cost-per-month calls-per-minute price \
          remove-price currency contact",
     ),
+    ("Outgoing connections", "network allow-host remove-host"),
     (
-        "Network and callers",
-        "network allow-host ports open-port public-path stored-path caller remove-host \
-         remove-open-port remove-public-path remove-stored-path remove-caller",
+        "Ports and callers",
+        "ports open-port public-path stored-path caller remove-open-port remove-public-path \
+         remove-stored-path remove-caller",
     ),
     ("Placement", "node-label distinct-nodes spread-by min-version priority remove-node-label"),
     ("Reservations", "request-memory request-resting-memory request-cpus idle allow-overcommit"),

@@ -10,7 +10,10 @@ use fleet_proto::{
     v1::{Fleet, FleetBounds, ResourceLimits},
 };
 
-use super::change::Mask;
+use super::{
+    allowed_hosts::{self, Reach},
+    change::Mask,
+};
 use crate::args::{cores, size};
 
 /// Options for the limits of an agent, or for the default limits of a fleet's agents.
@@ -81,6 +84,10 @@ pub struct BoundOptions {
     /// Widest network of an agent: all, internet or local
     #[arg(long, value_parser = fleet_network, value_name = "NETWORK")]
     max_network: Option<i32>,
+    /// All hosts that agents may allow, with commas; --max-network removes this bound
+    #[arg(long, value_parser = allowed_hosts::entry, value_delimiter = ',', value_name = "HOSTS")]
+    #[arg(conflicts_with = "max_network")]
+    max_hosts: Vec<String>,
     /// Most tasks that may wait for agents of the fleet; 0 for no bound
     #[arg(long, value_name = "COUNT")]
     max_waiting_tasks: Option<u32>,
@@ -98,7 +105,14 @@ impl BoundOptions {
         mask.set("bounds.cpu_millis", &mut bounds.cpu_millis, self.max_cpus.map(u64::from));
         mask.set("bounds.disk_bytes", &mut bounds.disk_bytes, self.max_disk);
         mask.set("bounds.priority", &mut bounds.priority, self.max_priority);
-        mask.set("bounds.network", &mut bounds.network, self.max_network);
+        if !self.max_hosts.is_empty() {
+            bounds.allowed_hosts = None;
+        }
+        let reach = Reach {
+            network: ("bounds.network", &mut bounds.network),
+            hosts: ("bounds.allowed_hosts", &mut bounds.allowed_hosts),
+        };
+        reach.write(self.max_network, &self.max_hosts, mask);
         mask.set("bounds.waiting_tasks", &mut bounds.waiting_tasks, self.max_waiting_tasks);
     }
 }

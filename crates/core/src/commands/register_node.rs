@@ -16,7 +16,10 @@ use crate::{
     commands::{Apply, Context, Outcome, evict_agents},
     model::{Agent, Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
-    rules::{RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS, RULES_OF_WEBHOOKS, needed_if},
+    rules::{
+        RULES_OF_ALLOWED_HOSTS, RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS,
+        RULES_OF_WEBHOOKS, needed_if,
+    },
     state::{State, recovery::Certainty},
 };
 
@@ -46,6 +49,11 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     // An older listener would let new webhooks overtake the stored webhooks.
     let stores = |agent: &Agent| !agent.spec.stored_paths.is_empty();
     if op.report.rules < RULES_OF_WEBHOOKS && state.agents().values().any(|it| stores(it)) {
+        return Err(Rejection::TooOld(op.node));
+    }
+    // An older node has no proxy, and lets these agents ask its resolver through a Unix socket.
+    let has_hosts = |agent: &Agent| agent.possible_specs().any(|it| it.allowed_hosts.is_some());
+    if op.report.rules < RULES_OF_ALLOWED_HOSTS && state.agents().values().any(|it| has_hosts(it)) {
         return Err(Rejection::TooOld(op.node));
     }
     // An older host would neither let these agents rest, nor know the ports of their webhooks.

@@ -2,12 +2,12 @@
 
 use alloc::sync::Arc;
 
-use fleet_types::ResourceLimits;
+use fleet_types::{HostList, ResourceLimits};
 
 use crate::model::{Agent, AgentSpec, Fleet, Lifecycle, Models, Network};
 
 /// The most that a fleet may use. An amount of 0 stands for no bound.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// Number of agents, including stopped agents.
     pub agents: u32,
@@ -21,6 +21,8 @@ pub struct Bounds {
     pub priority: i32,
     /// Widest network of an agent.
     pub network: Network,
+    /// Hosts that the lists of agents may name. With a list, `network` is local.
+    pub allowed_hosts: Option<HostList>,
     /// Number of waiting tasks from which on the fleet accepts no task.
     pub waiting_tasks: u32,
 }
@@ -65,10 +67,12 @@ impl Summed {
 }
 
 /// Settings for the agents of a fleet that do not state their own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentDefaults {
     /// Addresses that an agent may connect to; [`Network::All`] for the widest that is allowed.
     pub network: Network,
+    /// Hosts that an agent may reach. With a list, `network` is local.
+    pub allowed_hosts: Option<HostList>,
     /// Limits of an agent. A limit of 0 leaves the choice to the runtime.
     pub limits: ResourceLimits,
 }
@@ -91,17 +95,31 @@ impl Network {
 impl Models {
     /// Returns the network of an agent that states none.
     pub fn default_network(&self) -> Network {
-        match (self.defaults.network, self.bounds) {
+        match (self.defaults.network, &self.bounds) {
             (Network::All, Some(bounds)) => bounds.network,
             (stated, _) => stated,
         }
+    }
+
+    /// Returns the allowed hosts of an agent that states neither a network nor hosts.
+    pub fn default_hosts(&self) -> Option<&HostList> {
+        match (self.defaults.network, &self.bounds) {
+            (Network::All, Some(bounds)) => bounds.allowed_hosts.as_ref(),
+            _ => self.defaults.allowed_hosts.as_ref(),
+        }
+    }
+
+    /// Returns whether the defaults or the bounds have allowed hosts.
+    pub(crate) fn names_hosts(&self) -> bool {
+        self.defaults.allowed_hosts.is_some()
+            || self.bounds.as_ref().is_some_and(|it| it.allowed_hosts.is_some())
     }
 }
 
 impl Fleet {
     /// Returns the bounds of the fleet, if an admin has set any.
-    pub fn bounds(&self) -> Option<Bounds> {
-        self.models.bounds
+    pub fn bounds(&self) -> Option<&Bounds> {
+        self.models.bounds.as_ref()
     }
 }
 

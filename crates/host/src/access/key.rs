@@ -1,9 +1,12 @@
 //! Finds the agent that calls the entry of this node.
 
+use std::net::SocketAddrV4;
+
 use fleet_definition::models::{KEY_PREFIX, entry_key};
 use fleet_proto::convert::host::parse_agent;
-use fleet_types::AgentId;
+use fleet_types::{AgentId, HostPort};
 use sha2::{Digest, Sha256};
+use tonic::Status;
 
 use super::CopyBarrier;
 use crate::{
@@ -11,6 +14,7 @@ use crate::{
     host::{Host, class_of},
     lease::guard::Guard,
     node::rest::Visit,
+    proxy::Outbound,
 };
 
 /// An agent of this node that has shown its key.
@@ -27,17 +31,26 @@ impl KeyHolder {
     ///
     /// The agent's connections do not show that, because the kernel drops their last packets.
     pub async fn lease_ended(self) {
-        let mut lease = self.guard.watch();
-        // The guard announces a new lease a moment after it is in force. The waits fail only when
-        // the sender is gone, and the guard's handle holds the sender.
-        if self.guard.current().is_some() {
-            let _ = lease.wait_for(Option::is_some).await;
-            let _ = lease.wait_for(Option::is_none).await;
-        }
+        self.guard.lease_ended().await;
     }
 }
 
 impl Host {
+    /// Connects the agent that calls the entry from `client` to one of its allowed hosts.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` unless the host is allowed, `RESOURCE_EXHAUSTED` at a limit of
+    /// connections, and `UNAVAILABLE` if the host cannot be reached.
+    pub async fn open_outbound(
+        &self,
+        client: SocketAddrV4,
+        host: &HostPort,
+    ) -> Result<Outbound, Status> {
+        let caller = self.proxy.caller(client)?;
+        let guard = self.class_context(class_of(&caller.assignment)).guard.clone();
+        self.proxy.connect(caller, guard, host).await
+    }
+
     /// Begins a call of an agent to a model, whose usage belongs to the agent's present turn.
     pub fn begin_model_call(&self, id: &AgentId) -> ModelCall {
         self.observed().turns.begin_call(id)

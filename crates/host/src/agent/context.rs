@@ -20,7 +20,7 @@ use fleet_process::{Group, Launcher, Limiter, LogFile, Thawer};
 use fleet_proto::{
     convert::condition::since_ms,
     host::{Assignment, Observation},
-    v1::SendMessageRequest,
+    v1::{RefusedHost, SendMessageRequest},
 };
 use fleet_runtime::clock;
 use fleet_types::AgentId;
@@ -174,8 +174,25 @@ impl Default for Observed {
 
 impl Observed {
     /// Stores an observation, and sends it to the watchers if it is new.
-    pub fn report(&self, id: &AgentId, observation: Observation) {
-        self.store(&mut self.all.lock().expect("no holder panics"), id, observation);
+    pub fn report(&self, id: &AgentId, mut observation: Observation) {
+        let mut all = self.all.lock().expect("no holder panics");
+        if let Some(known) = all.get(id).filter(|it| it.uid == observation.uid) {
+            observation.refused_hosts.clone_from(&known.refused_hosts);
+        }
+        self.store(&mut all, id, observation);
+    }
+
+    /// Changes the refused hosts of an agent, which its later observations keep.
+    pub(crate) fn edit_refused_hosts(
+        &self,
+        id: &AgentId,
+        edit: impl FnOnce(&mut Vec<RefusedHost>),
+    ) {
+        let mut all = self.all.lock().expect("no holder panics");
+        if let Some(mut known) = all.get(id).map(|it| Observation::clone(it)) {
+            edit(&mut known.refused_hosts);
+            self.store(&mut all, id, known);
+        }
     }
 
     /// Updates the observation of an agent after one of its messages has begun or ended.

@@ -47,7 +47,12 @@ pub struct Assignments {
 impl Assignments {
     /// Returns the assignments of all agents that may run, including those that leave.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Assignment> {
-        self.agents.values().chain(self.leaving.values()).map(Arc::as_ref)
+        self.all_shared().map(Arc::as_ref)
+    }
+
+    /// Works like [`Assignments::all`], for a caller that keeps the assignments.
+    pub(crate) fn all_shared(&self) -> impl Iterator<Item = &Arc<Assignment>> {
+        self.agents.values().chain(self.leaving.values())
     }
 
     /// Returns what a message changes, as a message for [`Assignments::apply`].

@@ -360,6 +360,17 @@ impl Guard {
         }
     }
 
+    /// Returns when the lease in force has ended.
+    pub(crate) async fn lease_ended(&self) {
+        let mut lease = self.watch();
+        // The guard announces a new lease a moment after it is in force. The waits fail only when
+        // the sender is gone, and the guard's handle holds the sender.
+        if self.current().is_some() {
+            let _ = lease.wait_for(Option::is_some).await;
+            let _ = lease.wait_for(Option::is_none).await;
+        }
+    }
+
     /// Returns a channel with the lease. It changes to none once the lease has ended and no agent
     /// runs any more.
     pub fn watch(&self) -> watch::Receiver<Option<Lease>> {

@@ -4,6 +4,7 @@ use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     ops::RangeInclusive,
+    sync::LazyLock,
 };
 
 use fleet_client::addresses::blocked_addresses;
@@ -34,6 +35,27 @@ const NAT64: Ipv6Addr = Ipv6Addr::new(0x64, 0xff9b, 0, 0, 0, 0, 0, 0);
 
 const DNS_PORT: u16 = 53;
 
+/// Rules that allow exactly the public addresses.
+static INTERNET: LazyLock<Vec<AddressRule>> = LazyLock::new(|| {
+    let mut rules = Vec::new();
+    for (first, bits) in NOT_PUBLIC {
+        let translated = NAT64.to_bits() | u128::from(u32::from_be_bytes(first));
+        rules.push(AddressRule::refuse(first, bits));
+        rules.push(AddressRule::refuse(Ipv6Addr::from_bits(translated), 96 + bits));
+    }
+    rules.extend([
+        AddressRule::allow(Ipv4Addr::UNSPECIFIED, 0),
+        AddressRule::allow(NAT64, 96),
+        AddressRule::allow(PUBLIC_V6, 3),
+    ]);
+    rules
+});
+
+/// Returns whether an address is part of the internet.
+pub(crate) fn is_public(address: IpAddr) -> bool {
+    INTERNET.iter().find_map(|rule| rule.decide(address, 0)).unwrap_or(false)
+}
+
 /// The facts about a node from which the rules for an agent follow.
 struct Surroundings {
     /// The agent's own ports.
@@ -60,7 +82,8 @@ fn name_servers(text: &str) -> Vec<IpAddr> {
     if stated.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { stated }
 }
 
-fn chosen_ports() -> io::Result<RangeInclusive<u16>> {
+/// Returns the ports from which the kernel chooses.
+pub(crate) fn chosen_ports() -> io::Result<RangeInclusive<u16>> {
     let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
     let mut numbers = text.split_whitespace().filter_map(|word| word.parse::<u16>().ok());
     let range = numbers.next().zip(numbers.next()).map(|(first, last)| first..=last);
@@ -95,16 +118,7 @@ impl Surroundings {
         let servers = self.name_servers.iter();
         rules.extend(servers.map(|it| AddressRule::allow(*it, 128).ports(DNS_PORT..=DNS_PORT)));
         rules.extend(self.refused.iter().map(|address| AddressRule::refuse(*address, 128)));
-        for (first, bits) in NOT_PUBLIC {
-            let translated = NAT64.to_bits() | u128::from(u32::from_be_bytes(first));
-            rules.push(AddressRule::refuse(first, bits));
-            rules.push(AddressRule::refuse(Ipv6Addr::from_bits(translated), 96 + bits));
-        }
-        rules.extend([
-            AddressRule::allow(Ipv4Addr::UNSPECIFIED, 0),
-            AddressRule::allow(NAT64, 96),
-            AddressRule::allow(PUBLIC_V6, 3),
-        ]);
+        rules.extend_from_slice(&INTERNET);
         rules
     }
 }

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     convert::Infallible,
     io,
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
     pin::Pin,
     sync::{Arc, Mutex},
     time::Duration,
@@ -21,7 +21,10 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Entry;
-use crate::http_api::{self, HttpApi};
+use crate::{
+    http_api::{self, HttpApi},
+    proxy::{self, Proxy, Tunnels},
+};
 
 /// Most connections without a call of an agent.
 const IDLE_MAX: usize = 2_048;
@@ -120,8 +123,12 @@ async fn converse(
     api: Arc<HttpApi>,
     stream: TcpStream,
     connection: Arc<Connection>,
-    draining: CancellationToken,
+    listening: Listening,
 ) {
+    let Ok(SocketAddr::V4(client)) = stream.peer_addr() else { return };
+    let Listening { draining, cutting, connections } = listening;
+    let tunnels = Tunnels { tasks: connections, draining: draining.clone(), cutting };
+    let proxy = Proxy { backend: entry.backend.clone(), client, tunnels };
     let has_request: CancellationToken = CancellationToken::new();
     let first_request: CancellationToken = has_request.clone();
     // The first bytes of an answer must not wait for more.
@@ -132,9 +139,12 @@ async fn converse(
         has_request.cancel();
         let (entry, exchange) = (entry.clone(), Exchange(connection.clone()));
         let api = api.clone();
+        let proxy = proxy::is_asked(&request).then(|| proxy.clone());
         async move {
             let close = &exchange.0.close;
-            let response = if http_api::is_for_agents(request.uri().path()) {
+            let response = if let Some(proxy) = proxy {
+                Box::pin(proxy.answer(request)).await
+            } else if http_api::is_for_agents(request.uri().path()) {
                 Box::pin(api.answer_agent(request, close)).await
             } else {
                 entry.answer(request, close).await
@@ -148,7 +158,7 @@ async fn converse(
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(WAITING_MAX).max_buf_size(64 << 10);
-    let mut http = Box::pin(server.serve_connection(TokioIo::new(stream), answer));
+    let mut http = Box::pin(server.serve_connection(TokioIo::new(stream), answer).with_upgrades());
     let mut must_end = Box::pin(futures::FutureExt::fuse(async move {
         draining.cancelled().await;
         // The first request of a new connection may still be on its way.
@@ -209,7 +219,7 @@ async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, socket: TcpListener, liste
                     api.clone(),
                     stream,
                     Arc::new(connection),
-                    listening.draining.clone(),
+                    listening.clone(),
                 ));
             }
             Err(error) => {

@@ -1,13 +1,13 @@
 //! The key `bounds` of fleets.
 
-use fleet_proto::v1::FleetBounds;
+use fleet_proto::v1::{FleetBounds, HostList};
 use fleet_text::amount;
 use serde::{Deserialize, Serialize};
 
 use super::{choices::NetworkEntry, parts::is_default};
 
 /// The bounds of a fleet in a manifest.
-#[derive(Clone, Copy, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BoundsEntry {
     #[serde(skip_serializing_if = "is_default")]
@@ -24,6 +24,8 @@ pub struct BoundsEntry {
     #[serde(skip_serializing_if = "is_default")]
     network: NetworkEntry,
     #[serde(skip_serializing_if = "is_default")]
+    allowed_hosts: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
     waiting_tasks: u32,
 }
 
@@ -36,9 +38,20 @@ impl From<BoundsEntry> for FleetBounds {
             disk_bytes,
             priority,
             network: NetworkEntry(network),
+            allowed_hosts,
             waiting_tasks,
         } = entry;
-        Self { agents, memory_bytes, cpu_millis, disk_bytes, priority, network, waiting_tasks }
+        let allowed_hosts = allowed_hosts.map(|hosts| HostList { hosts });
+        Self {
+            agents,
+            memory_bytes,
+            cpu_millis,
+            disk_bytes,
+            priority,
+            network,
+            allowed_hosts,
+            waiting_tasks,
+        }
     }
 }
 
@@ -51,9 +64,20 @@ impl From<FleetBounds> for BoundsEntry {
             disk_bytes,
             priority,
             network,
+            allowed_hosts,
             waiting_tasks,
         } = bounds;
+        let allowed_hosts = allowed_hosts.map(|it| it.hosts);
         let network: NetworkEntry = NetworkEntry(network);
-        Self { agents, memory_bytes, cpu_millis, disk_bytes, priority, network, waiting_tasks }
+        Self {
+            agents,
+            memory_bytes,
+            cpu_millis,
+            disk_bytes,
+            priority,
+            network,
+            allowed_hosts,
+            waiting_tasks,
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Describes budgets and bounds, and warns when a definition loosens them or changes a route.
 
 use fleet_proto::{
-    convert::models::parse_route,
+    convert::{bounds, models::parse_route},
     v1::{self, FleetBounds},
 };
 use fleet_text::words::{cores, some_of};
@@ -68,11 +68,13 @@ impl Limits {
 }
 
 /// Returns the bounds in words, with the `used` amounts if they are known.
-pub fn bounds_in_words(bounds: FleetBounds, used: Option<FleetBounds>) -> String {
-    let part = |name: &str, of: fn(FleetBounds) -> u64, show: fn(u64) -> String| {
+pub fn bounds_in_words(bounds: &FleetBounds, used: Option<&FleetBounds>) -> String {
+    let part = |name: &str, of: fn(&FleetBounds) -> u64, show: fn(u64) -> String| {
         let used: String = used.map(|it| format!("{} of ", show(of(it)))).unwrap_or_default();
         (of(bounds) > 0).then(|| format!("{name} {used}{}", show(of(bounds))))
     };
+    let network =
+        (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name()));
     let parts: [Option<String>; 7] = [
         part("agents", |it| it.agents.into(), |it| it.to_string()),
         part("memory", |it| it.memory_bytes, rounded_size),
@@ -80,7 +82,7 @@ pub fn bounds_in_words(bounds: FleetBounds, used: Option<FleetBounds>) -> String
         part("disk", |it| it.disk_bytes, rounded_size),
         part("waiting tasks", |it| it.waiting_tasks.into(), |it| it.to_string()),
         Some(format!("priority {}", bounds.priority)),
-        (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name())),
+        bounds.allowed_hosts.as_ref().map(|it| format!("hosts {}", it.line())).or(network),
     ];
     parts.into_iter().flatten().collect::<Vec<String>>().join(", ")
 }
@@ -104,7 +106,7 @@ fn spending(fleet: &v1::Fleet) -> Option<String> {
 
 /// Returns the budget, the prices and the bounds of a fleet in one line.
 pub(crate) fn terms(fleet: &v1::Fleet) -> String {
-    let bounds = fleet.bounds.map(|it| format!("bounds: {}", bounds_in_words(it, None)));
+    let bounds = fleet.bounds.as_ref().map(|it| format!("bounds: {}", bounds_in_words(it, None)));
     spending(fleet).into_iter().chain(bounds).collect::<Vec<_>>().join("; ")
 }
 
@@ -132,8 +134,10 @@ pub(crate) fn name_limits(
 
 /// Says how the bounds of a fleet are to change.
 fn announce_bounds(note: Note<'_>, fleet: &str, present: &v1::Fleet, stated: &v1::Fleet) {
-    match stated.bounds {
-        new if new == present.bounds => {}
+    // The cluster sorts the hosts, and adds the network that follows from them.
+    let meaning = |fleet: &v1::Fleet| fleet.bounds.as_ref().map(|it| bounds::parse(it).ok());
+    match &stated.bounds {
+        _ if meaning(stated) == meaning(present) => {}
         Some(new) => {
             note(format!("fleet {fleet}: the bounds are to become {}", bounds_in_words(new, None)))
         }
@@ -150,10 +154,20 @@ pub fn warn_of_lost_limits(
     stated: &v1::AgentSpec,
 ) {
     Limits::of_agent(present).announce(note, &format!("agent {agent}"), &Limits::of_agent(stated));
-    let choices: [i32; 3] =
-        [stated.network, fleet.network, fleet.bounds.map_or(0, |it| it.network)];
-    let new: &str =
-        choices.into_iter().find(|it| *it != 0).map_or("all", |it| NetworkEntry(it).name());
+    let own = [(stated.network, &stated.allowed_hosts), (fleet.network, &fleet.allowed_hosts)];
+    let of_bounds = fleet.bounds.as_ref().map(|it| (it.network, &it.allowed_hosts));
+    let chosen = own.into_iter().chain(of_bounds).find(|it| it.0 != 0 || it.1.is_some());
+    if let Some((_, Some(hosts))) = chosen {
+        let before = present.allowed_hosts.clone().unwrap_or_default().parsed();
+        let hosts = hosts.parsed();
+        let added = hosts.entries().iter().filter(|it| !before.covers(it));
+        let added: Vec<String> = added.map(ToString::to_string).collect();
+        if present.network() == v1::agent_spec::Network::Local && !added.is_empty() {
+            note(format!("agent {agent} is to reach further hosts: {}", some_of(&added)));
+        }
+        return;
+    }
+    let new: &str = chosen.map_or("all", |it| NetworkEntry(it.0).name());
     let old: &str = network_name(present.network());
     if matches!(old, "internet" | "local") && old != new && new != "local" {
         note(format!("warning: agent {agent} is to get the network {new} in place of {old}"));

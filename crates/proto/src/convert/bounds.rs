@@ -7,7 +7,7 @@ use fleet_core::{
 use fleet_types::ResourceLimits;
 use tonic::Status;
 
-use super::{api, models};
+use super::{allowed_hosts, api, models};
 use crate::{error::invalid_field, v1};
 
 /// Lowest bound for memory and disk, in bytes. A lower number lacks its unit.
@@ -42,7 +42,7 @@ pub fn default_limits(limits: ResourceLimits) -> Option<v1::DefaultLimits> {
     (limits != ResourceLimits::default()).then_some(shown)
 }
 
-pub(super) fn show(bounds: Bounds) -> v1::FleetBounds {
+pub(super) fn show(bounds: &Bounds) -> v1::FleetBounds {
     v1::FleetBounds {
         agents: bounds.agents,
         memory_bytes: bounds.memory_bytes,
@@ -50,6 +50,7 @@ pub(super) fn show(bounds: Bounds) -> v1::FleetBounds {
         disk_bytes: bounds.disk_bytes,
         priority: bounds.priority,
         network: models::network(bounds.network),
+        allowed_hosts: bounds.allowed_hosts.as_ref().map(allowed_hosts::show),
         waiting_tasks: bounds.waiting_tasks,
     }
 }
@@ -78,7 +79,11 @@ pub(super) fn spec_of(state: &State, agent: &Agent, spec: &AgentSpec) -> v1::Age
     shown
 }
 
-pub(super) fn parse(bounds: v1::FleetBounds) -> Result<Bounds, Status> {
+/// Reads the bounds of a fleet.
+///
+/// # Errors
+/// When a bound is invalid.
+pub fn parse(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
     api::check_priority("fleet.bounds.priority", bounds.priority)?;
     for (key, bytes) in [("memory_bytes", bounds.memory_bytes), ("disk_bytes", bounds.disk_bytes)] {
         if (1..BYTES_MIN).contains(&bytes) {
@@ -87,13 +92,15 @@ pub(super) fn parse(bounds: v1::FleetBounds) -> Result<Bounds, Status> {
             return Err(invalid_field("LIMITS_INVALID", &field, &bytes.to_string(), why));
         }
     }
+    let hosts = bounds.allowed_hosts.as_ref();
     Ok(Bounds {
         agents: bounds.agents,
         memory_bytes: bounds.memory_bytes,
         cpu_millis: bounds.cpu_millis,
         disk_bytes: bounds.disk_bytes,
         priority: bounds.priority,
-        network: models::parse_network("fleet.bounds.network", bounds.network)?,
+        network: allowed_hosts::parse_network("fleet.bounds", bounds.network, hosts)?,
+        allowed_hosts: allowed_hosts::parse("fleet.bounds", hosts)?,
         waiting_tasks: bounds.waiting_tasks,
     })
 }
@@ -104,5 +111,10 @@ pub(super) fn parse_defaults(fleet: &v1::Fleet) -> Result<AgentDefaults, Status>
         let field: String = format!("fleet.limits.{}", wrong.what);
         invalid_field("LIMITS_INVALID", &field, &wrong.value.to_string(), wrong)
     })?;
-    Ok(AgentDefaults { network: models::parse_network("fleet.network", fleet.network)?, limits })
+    let hosts = fleet.allowed_hosts.as_ref();
+    Ok(AgentDefaults {
+        network: allowed_hosts::parse_network("fleet", fleet.network, hosts)?,
+        allowed_hosts: allowed_hosts::parse("fleet", hosts)?,
+        limits,
+    })
 }

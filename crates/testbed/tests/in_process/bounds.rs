@@ -154,15 +154,15 @@ fn an_agent_keeps_its_network_and_limits_when_its_fleet_gets_defaults() {
 #[test]
 fn impossible_bounds_and_defaults_are_refused() {
     run(async |bed| {
-        let none = FleetBounds::default();
+        let none = FleetBounds::default;
         let with = |bounds| Fleet { bounds: Some(bounds), ..Fleet::default() };
         let limits = Some(v1::DefaultLimits { memory_bytes: 1, ..Default::default() });
         for (fleet, expected) in [
-            (with(FleetBounds { memory_bytes: 8, ..none }), "LIMITS_INVALID"),
-            (with(FleetBounds { priority: 1_001, ..none }), "PRIORITY_INVALID"),
-            (with(FleetBounds { network: 9, ..none }), "NETWORK_INVALID"),
+            (with(FleetBounds { memory_bytes: 8, ..none() }), "LIMITS_INVALID"),
+            (with(FleetBounds { priority: 1_001, ..none() }), "PRIORITY_INVALID"),
+            (with(FleetBounds { network: 9, ..none() }), "NETWORK_INVALID"),
             (Fleet { limits, ..Fleet::default() }, "LIMITS_INVALID"),
-            (Fleet { priority: 1, ..with(none) }, "priority"),
+            (Fleet { priority: 1, ..with(none()) }, "priority"),
         ] {
             assert_eq!(
                 why(FleetServiceClient::new(bed.admin()).create_fleet(creation(fleet)).await),

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     args::{Global, Wait},
     client::{call, request_id},
+    commands::allowed_hosts::RemoveHosts,
     commands::change::{
         Mask, effect,
         follow::{Follow, Followed, Trial, awaited, until_done},
@@ -57,6 +58,9 @@ pub struct UpdateAgent {
     /// Close this port to other fleets; may be repeated
     #[arg(long, value_name = "NUMBER")]
     pub remove_open_port: Vec<u32>,
+    /// The hosts that the agent loses.
+    #[command(flatten)]
+    pub hosts: RemoveHosts,
     /// Remove this label of the agent; may be repeated
     #[arg(long, value_name = "KEY")]
     pub remove_label: Vec<String>,
@@ -88,6 +92,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     mask.drop("open_ports", &mut spec.open_ports, &args.remove_open_port);
     mask.remove("labels", &mut spec.labels, &args.remove_label);
     mask.remove("node_labels", &mut spec.node_labels, &args.remove_node_label);
+    args.hosts.write(&mut spec.allowed_hosts, &mut mask)?;
     args.removals.write(&mut spec, &mut mask);
     args.definition.write(&mut spec, &mut mask)?;
     mask.require_some()?;

@@ -332,6 +332,7 @@ impl Observed {
                 shown.running_version = said.version;
                 shown.channels = said.channels;
                 shown.missing_tuning = said.missing_tuning;
+                shown.refused_hosts = said.refused_hosts;
                 shown.model_properties = said.model_properties;
                 shown.own_config_keys = said.own_config_keys;
                 shown.config_notice = said.config_notice;

@@ -58,5 +58,6 @@ fn every_field_of_a_spec_is_kept_and_its_change_is_named() {
     let named = BTreeSet::from_iter(parts.iter().map(|it| core::model::field_of(it).to_owned()));
     let message = crate::json::descriptor("fleet.v1.AgentSpec");
     let fields = message.fields().map(|field| format!("spec.{}", field.name()));
-    assert_eq!(named, fields.collect());
+    // The hosts belong to the part `spec.network`.
+    assert_eq!(named, fields.filter(|it| it != "spec.allowed_hosts").collect());
 }

@@ -1,0 +1,58 @@
+//! Leads an agent with `allowed_hosts` to the proxy of its node, and names its channels' hosts.
+
+use fleet_proto::host::Assignment;
+use fleet_types::HostList;
+
+use crate::{definition::Definition, launch_plan::overlay};
+
+/// Programs disagree on the case of these names.
+const VARIABLES: [&str; 5] =
+    ["FLEET_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy"];
+
+/// Routes and the agent's own listeners need no proxy.
+const LOOPBACK: &str = "127.0.0.1,localhost,::1";
+
+/// Returns the hosts of a chat service, for messages and for media.
+fn hosts_of(service: &str) -> &'static [&'static str] {
+    match service {
+        "telegram" => &["api.telegram.org"],
+        "whatsapp" => &["web.whatsapp.com", "*.whatsapp.net"],
+        "slack" => &["slack.com", "*.slack.com"],
+        "discord" => &["discord.com", "*.discord.gg", "cdn.discordapp.com", "media.discordapp.net"],
+        _ => &[],
+    }
+}
+
+impl Definition {
+    /// Returns the environment variables about the proxy; none for an agent without a list.
+    pub(crate) fn proxy_environment(
+        &self,
+        assignment: &Assignment,
+        port: u16,
+    ) -> Vec<(String, String)> {
+        if assignment.spec.as_ref().is_none_or(|spec| spec.allowed_hosts.is_none()) {
+            return Vec::new();
+        }
+        let url = format!("http://127.0.0.1:{port}");
+        let names = self.proxy_variables.iter().map(String::as_str).chain(VARIABLES);
+        let others = [("NO_PROXY", LOOPBACK), ("no_proxy", LOOPBACK), ("NODE_USE_ENV_PROXY", "1")];
+        let all = names.map(|name| (name, url.as_str())).chain(others);
+        all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// Returns the hosts of the channels that an assignment declares.
+    ///
+    /// Channels that the agent has written into its own configuration do not count.
+    pub fn channel_hosts(&self, assignment: &Assignment) -> HostList {
+        let config = overlay(assignment);
+        let mut services = self.channels.as_ref().map_or(Vec::new(), |it| it.stated_in(&config));
+        let mut hosts = Vec::new();
+        let channels = assignment.spec.iter().flat_map(|it| &it.bot).flat_map(|it| &it.channels);
+        for (name, channel) in channels.filter(|(_, it)| !it.server.is_empty()) {
+            services.retain(|service| *service != name.as_str());
+            hosts.extend_from_slice(HostList::of_server(&channel.server).entries());
+        }
+        let known = services.into_iter().flat_map(hosts_of).filter_map(|it| it.parse().ok());
+        known.chain(hosts).collect()
+    }
+}
