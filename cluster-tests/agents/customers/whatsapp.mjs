@@ -18,17 +18,24 @@ let group;
 /** @type {(customer: number) => string} */
 const phoneOf = (customer) => String(FIRST_PHONE + customer);
 
+/** @type {(channel: string, linked: typeof account) => void} */
+function follow(channel, linked) {
+  account = linked;
+  group = account.addGroup([phoneOf(GROUP_MEMBER)]);
+  account.on("online", () => report("online", { channel }));
+  account.on("receipt", ({ number, began }) => acknowledge(number, began));
+  account.on("text", ({ phone, text }) => report("text", { channel, customer: phone - FIRST_PHONE, text }));
+}
+
 /** @type {import("./wire.mjs").Service} */
 export const whatsapp = {
   async open(channel) {
     service = await startWhatsApp(process.env.FLEET_OPENCLAW, OWN_ADDRESS, PORT);
     const linked = service.link(BOT_PHONE);
-    account = linked.account;
-    group = account.addGroup([phoneOf(GROUP_MEMBER)]);
-    account.on("online", () => report("online", { channel }));
-    account.on("receipt", ({ number, began }) => acknowledge(number, began));
-    account.on("text", ({ phone, text }) => report("text", { channel, customer: phone - FIRST_PHONE, text }));
-    report("opened", { channel, secret: linked.credentials, environment: service.environment() });
+    follow(channel, linked.account);
+    service.routes["/scan"] = async (code) => follow(channel, await service.scan(BOT_PHONE, code));
+    const keys = service.authorityKeys();
+    report("opened", { channel, secret: linked.credentials, environment: service.environment(), keys });
   },
   send({ customer, number, text }) {
     // A bot for guests takes part in no group.

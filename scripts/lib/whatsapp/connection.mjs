@@ -81,7 +81,7 @@ async function handshake(noise, authority, read, write) {
   noise.mix(Curve.sharedKey(own.private, clientHello.ephemeral));
   const serverHello = { ephemeral: own.public, static: noise.encrypt(authority.public) };
   noise.mix(Curve.sharedKey(authority.private, clientHello.ephemeral));
-  const subject = { issuerSerial: 0, key: authority.public };
+  const subject = { issuerSerial: 0, key: authority.public, notBefore: 1, notAfter: 2 ** 32 };
   const details = encoded(CertChain.NoiseCertificate.Details, subject);
   const leaf = { details, signature: Curve.sign(authority.private, details) };
   serverHello.payload = noise.encrypt(encoded(CertChain, { leaf, intermediate: leaf }));

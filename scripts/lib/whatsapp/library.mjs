@@ -4,7 +4,8 @@ import { resolve } from "node:path";
 
 /** @typedef {import("baileys").BinaryNode} Stanza */
 
-export const SERVER = "s.whatsapp.net";
+// nanobot's library takes only a text with "@" for an address.
+export const SERVER = "@s.whatsapp.net";
 const LID_PREFIX = "99";
 
 /** @type {typeof import("baileys")} */
@@ -31,7 +32,7 @@ export const encoded = (type, fields) => Buffer.from(type.encode(fields).finish(
 export const timestamp = (ageS = 0) => String(Math.floor(Date.now() / 1000) - ageS);
 
 /** @type {(number: string) => string} */
-export const phoneJid = (number) => `${number}@${SERVER}`;
+export const phoneJid = (number) => `${number}${SERVER}`;
 /** @type {(number: string) => string} Returns the address that hides a phone number. */
 export const lidJid = (number) => `${LID_PREFIX}${number}@lid`;
 /** @type {(jid: string) => string} */

@@ -84,6 +84,13 @@ export class Service {
     }
   }
 
+  /** @returns {{ real: string, own: string }} WhatsApp's key and the key to trust instead, in hex */
+  authorityKeys() {
+    const real = baileys.WA_CERT_DETAILS.PUBLIC_KEY.toString("hex");
+    const own = this.#authority.public.toString("hex");
+    return { real, own };
+  }
+
   /**
    * Returns the variables that lead a gateway here. The library trusts only WhatsApp's key, asks
    * GitHub for its version, and uploads with TLS, so a script changes all three.
@@ -91,8 +98,7 @@ export class Service {
    */
   environment() {
     const { address } = this.#media;
-    const real = baileys.WA_CERT_DETAILS.PUBLIC_KEY.toString("hex");
-    const own = this.#authority.public.toString("hex");
+    const { real, own } = this.authorityKeys();
     const script = `import http from "node:http"; import https from "node:https";
       const { from } = Buffer, ask = fetch, { request } = https;
       Buffer.from = (data, ...rest) => from(data === "${real}" ? "${own}" : data, ...rest);
