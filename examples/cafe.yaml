@@ -1,4 +1,4 @@
-# A nanobot that everybody reaches by Telegram. `fleet-cluster setup` writes such a file from your answers.
+# A nanobot that everybody reaches by Telegram.
 #
 # Needs your provider's address and model below, its key, and a token from @BotFather:
 #   fleet-cluster secret set cafe/provider < key.txt

@@ -2,6 +2,7 @@
 //
 // The model greets with the name in its persona, and recalls a guest's name. Below /public, the
 // list of models needs no key. GET /write?from=ID&text=TEXT sends the bot a message, and /texts lists its replies.
+// After /tools?refused=yes, the model takes no tools.
 // Usage: node first-bot.mjs HOST PORT KEY TOKEN
 import { createServer } from "node:http";
 
@@ -11,6 +12,7 @@ import { TelegramBot, readPath } from "../../scripts/lib/telegram-service.mjs";
 
 const [host, port, key, token] = process.argv.slice(2);
 const MODELS = ["gpt-5", "gpt-5-mini"];
+let refusesTools = false;
 const bot = new TelegramBot();
 /** @type {string[]} */
 const texts = [];
@@ -32,6 +34,7 @@ createServer(async (request, response) => {
   const path = request.url.split("?")[0];
   if (path === "/write") return send(200, bot.write(Number(parameters.from), parameters.text));
   if (path === "/texts") return send(200, texts);
+  if (path === "/tools") return send(200, (refusesTools = Boolean(parameters.refused)));
   const { id, secret, method } = readPath(path);
   if (method && `${id}:${secret}` === token) return bot.answer(method, parameters, response);
   if (method) return send(401, { ok: false, error_code: 401, description: "Unauthorized" });
@@ -39,5 +42,6 @@ createServer(async (request, response) => {
   if (given !== key && path !== "/public/models") return send(401, { error: { message: `Incorrect key ${given}` } });
   if (path.endsWith("/models")) return send(200, { data: MODELS.map((name) => ({ id: name })) });
   if (!MODELS.includes(parameters.model)) return send(404, { error: { message: "No such model" } });
+  if (refusesTools && parameters.tools) return send(400, { error: { message: "does not support tools" } });
   return sendReply(parameters, { content: replyTo(parameters.messages) }, response);
 }).listen(Number(port), host);

@@ -13,6 +13,10 @@ const CTRL_C: &str = "\x03";
 
 /// Gives a wrong answer to each question first, and interrupts the run after the manifest.
 fn answer_badly(machines: &Machines) -> String {
+    // This program polls a second time after its first poll was ended.
+    let polls = format!("{STAND_INS}/bot{TOKEN}/getUpdates?timeout=600&turn=[1-2]");
+    let _rival =
+        Process(machines.cluster.spawn_at_switch("curl", &["-s", "--noproxy", "*", &polls]));
     let mut terminal = machines.run(1, SETUP);
     let mut refused = |question: &str, wrong: &[(&str, &str)], right: &str| {
         for (answer, why) in wrong {
@@ -29,7 +33,7 @@ fn answer_badly(machines: &Machines) -> String {
     refused("Model", &[("gpt-9", "refuses a chat")], "gpt-5");
     let personas = [("", "say who"), ("@none.md", "No such file"), ("a\rb", "is one line")];
     refused("Persona", &personas, PERSONA);
-    refused("Telegram", &[("1000:wrong-of-the-test", "Unauthorized")], TOKEN);
+    refused("Telegram", &[("1000:wrong-of-the-test", "Unauthorized"), (TOKEN, "polls for")], TOKEN);
     refused("Who", &[("+4912345", "write me")], "me");
     let code = terminal.expect("start=[0-9a-f]{12}");
     machines.write(13, "/start");
@@ -95,8 +99,13 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
 
     let plain = format!("--provider {STAND_INS}/v1 --key-file - --model gpt-5 --channel none");
     let command = format!("{SETUP} plain/bot {plain} --persona 'You are Eva, the clerk.' <key");
+    machines.get("tools?refused=yes");
+    machines.run(1, &command).ends(1, "take no tools");
+    machines.get("tools");
     machines.run(1, &command).ends(0, "try it: fleet-cluster agent send plain/bot Hello");
     machines.run(1, "fleet-cluster agent send plain/bot Hello").ends(0, "Hello, I am Eva.");
+    let stopped = format!("fleet-cluster agent stop plain/bot; {command}");
+    machines.run(1, &stopped).ends(5, "agent start plain/bot");
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub fn base_url(text: &str) -> Result<String> {
 pub async fn get(url: &str, headers: &[(&str, String)]) -> Result<Answer> {
     let uri: Uri = url.parse()?;
     let server = uri.authority().context("the address names no server")?.as_str();
-    let mut request = Request::get(uri.path())
+    let mut request = Request::get(uri.path_and_query().map_or("/", |it| it.as_str()))
         .header(header::HOST, server)
         .header(header::USER_AGENT, "fleet-cluster");
     for (name, value) in headers {

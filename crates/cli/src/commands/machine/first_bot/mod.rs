@@ -5,6 +5,7 @@
 //! are done, so the manifest is the command's only state. Without `--replace`, a run only creates.
 
 mod cluster;
+mod greeting;
 mod http;
 mod interview;
 mod manifest;
@@ -192,6 +193,7 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
     Box::pin(apply(global, applying)).await.inspect_err(|_| {
         eprintln!("{shown} and the secrets are saved: mend the error, and repeat this command");
     })?;
+    Box::pin(greeting::check_answer(&client, &id, args.timeout)).await?;
     eprintln!("{id} is set up. To change it, edit {shown} and run `fleet-cluster apply {shown}`");
     eprintln!("try it: fleet-cluster agent send {id} Hello");
     Ok(ExitCode::SUCCESS)

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 
-use super::http::get;
+use super::http::{Answer, get};
 
 const SERVER: &str = "https://api.telegram.org";
 const POLL_PAUSE: Duration = Duration::from_secs(1);
+/// Time in which another program repeats a poll that ours has ended.
+const RIVAL_WAIT_S: u32 = 3;
 /// Most updates that Telegram returns before the first ones are confirmed.
 const UPDATES_MAX: usize = 100;
 
@@ -36,10 +38,14 @@ impl Account {
         Ok(account)
     }
 
-    async fn call(&self, method: &str) -> Result<Value> {
+    async fn request(&self, method: &str) -> Result<Answer> {
         let url =
             format!("{}/bot{}/{method}", self.server.as_deref().unwrap_or(SERVER), self.token);
-        let mut answer = get(&url, &[]).await?;
+        get(&url, &[]).await
+    }
+
+    async fn call(&self, method: &str) -> Result<Value> {
+        let mut answer = self.request(method).await?;
         ensure!(
             answer.json["ok"] == true,
             "Telegram refuses a call with this token ({})",
@@ -48,13 +54,20 @@ impl Account {
         Ok(answer.json["result"].take())
     }
 
-    /// Refuses an account with a webhook, because the new gateway would delete the webhook.
+    /// Refuses an account that another program uses, because the two would break each other.
     pub async fn check_unused(&self) -> Result<()> {
         let webhook = self.call("getWebhookInfo").await?;
         ensure!(
             webhook["url"].as_str().is_none_or(str::is_empty),
             "another program gets the messages of {} by webhook: use a new token, or take the \
              account over with --replace",
+            self.link
+        );
+        // Telegram ends a poll when another one begins. Without an offset, it confirms no update.
+        let poll = self.request(&format!("getUpdates?limit=1&timeout={RIVAL_WAIT_S}")).await?;
+        ensure!(
+            poll.status != http::StatusCode::CONFLICT,
+            "another program polls for the messages of {}: stop it, or use a new token",
             self.link
         );
         Ok(())
