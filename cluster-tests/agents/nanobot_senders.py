@@ -67,6 +67,18 @@ async def whatsapp() -> None:
     assert not find("fleet_health:state_of_library")("whatsapp", channel)["linked"]
 
 
+async def failed_start() -> None:
+    accounts = find("fleet_accounts")
+    accounts.START_PAUSE_MIN_S = 0
+    accounts.apply()
+    channel = AsyncMock(start_error_message=str)
+    channel.start.side_effect = [OSError("no DNS"), None, asyncio.CancelledError]
+    start = find("nanobot.channels.manager:ChannelManager._start_channel")
+    manager = AsyncMock(_channel_errors={})
+    await asyncio.wait([asyncio.create_task(start(manager, "slack", channel))])
+    assert channel.start.call_count == 3
+
+
 def stored_counts() -> None:
     admission = find("fleet_admission")
     channel = make("telegram", "7")
@@ -85,7 +97,7 @@ async def main() -> None:
         find("fleet_tuning:apply")(part)
     find("fleet_inbox").opened = find("fleet_questions:Inbox")(None, None)
     stored_counts()
-    for scene in (slack, discord, whatsapp):
+    for scene in (slack, discord, whatsapp, failed_start):
         await scene()
     waiting = [it["sender_id"] for it in find("nanobot.pairing:list_pending")()]
     assert waiting == ["U4", "2", "15550101"], waiting

@@ -7,6 +7,11 @@ from fleet_patch import Function, find, replaces, with_channel
 from fleet_service import Contact, contacts
 
 DEVICE_PAUSE_S: float = 10
+# These channels end after one failed start, such as one without DNS.
+GIVING_UP: tuple[str, ...] = ("discord", "slack")
+START_PAUSE_MIN_S: float = 2
+# Discord blocks an address that sends many requests with a wrong token.
+START_PAUSE_MAX_S: float = 120
 
 
 def use_telegram_server() -> None:
@@ -73,7 +78,19 @@ def explain_mail_server() -> None:
         return original(channel)
 
 
+async def keep_starting(original: Function, manager: Any, name: str, channel: Any) -> None:
+    """nanobot cancels this task when it stops the channel."""
+    await original(manager, name, channel)
+    pause_s = START_PAUSE_MIN_S
+    while name in GIVING_UP:
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, START_PAUSE_MAX_S)
+        await channel.stop()
+        await original(manager, name, channel)
+
+
 def apply() -> None:
+    replaces("nanobot.channels.manager:ChannelManager", "_start_channel")(keep_starting)
     with_channel("telegram", use_telegram_server)
     with_channel("matrix", find_matrix_device)
     with_channel("email", explain_mail_server)
