@@ -71,6 +71,26 @@ impl Review {
         }
     }
 
+    /// Refuses a second bot with the token of another, because each would get some of the messages.
+    fn refuse_shared_tokens(&mut self, agents: &[Stated<'_>]) {
+        let mut users = BTreeMap::new();
+        for Stated { id, spec, .. } in agents {
+            for (name, channel) in spec.bot.iter().flat_map(|bot| &bot.channels) {
+                if let Some(token) = &channel.token
+                    && let Some(other) = users.insert((&id.fleet, name, token), id)
+                {
+                    let why = format!(
+                        "{other} has the token {token} for {name}, too, and two bots on one \
+                         account break each other: give each bot its own token"
+                    );
+                    let field = "agent.spec.bot.channels";
+                    let refusal = invalid_field("BOT_CONFLICT", field, token.as_str(), why);
+                    return self.refusals.push((id.clone(), refusal));
+                }
+            }
+        }
+    }
+
     /// Returns one sentence for each warning.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let sentence = |(text, (first, count)): (&String, &(AgentId, usize))| match count - 1 {
@@ -98,11 +118,16 @@ impl Api {
         let config = directives::stripped(&config.unwrap_or_default());
         let files = self.raft.read(|state| table.misplaced_files(&config, &agent.paths(state)));
         review.add(alike, "FILES_INVALID", "agent.spec.files", &files);
-        if spec.bot.is_some() && spec.model.is_empty() {
+        let has_config = config.as_object().is_some_and(|it| !it.is_empty());
+        let lacks_model = spec.bot.is_some() && spec.model.is_empty();
+        if lacks_model && !has_config {
+            let why = "cannot answer without a model: state `model`, or a provider in `config`";
+            review.add(alike, "MODEL_INVALID", "agent.spec.model", &[why.into()]);
+        } else if lacks_model {
             let text = "the bot has no `model`, so nobody tries whether it can answer";
             review.warn(alike, text.into());
         }
-        if config.as_object().is_none_or(serde_json::Map::is_empty) {
+        if !has_config {
             return;
         }
         let whole = self.merged_config(&fleet.config, spec);
@@ -136,6 +161,7 @@ impl Api {
     /// Reviews the agents of a call.
     pub(crate) async fn review(&self, agents: Vec<Stated<'_>>) -> Review {
         let mut review = Review::default();
+        review.refuse_shared_tokens(&agents);
         let groups: Vec<&[Stated<'_>]> =
             agents.chunk_by(|a, b| a.id.fleet == b.id.fleet && a.spec == b.spec).collect();
         for alike in groups {
