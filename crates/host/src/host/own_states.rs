@@ -61,7 +61,8 @@ impl Host {
         self.homes().reread(agent);
         if let Err(error) = &saved {
             let error: &dyn std::error::Error = error;
-            tracing::warn!(%agent, error, "no earlier state of a HOME is saved");
+            let cause = std::iter::successors(Some(error), |it| (*it).source()).last();
+            tracing::warn!(%agent, error, cause, "no earlier state of a HOME is saved");
         }
         match saved {
             // A new agent may have written nothing yet.
