@@ -4,6 +4,6 @@ const globals = require("globals");
 
 module.exports = [
   javascript.configs.recommended,
-  { ignores: ["crates/cli/page/**"], languageOptions: { globals: globals.node } },
-  { files: ["crates/cli/page/*.js"], languageOptions: { globals: globals.browser } },
+  { ignores: ["crates/page/assets/**"], languageOptions: { globals: globals.node } },
+  { files: ["crates/page/assets/*.js"], languageOptions: { globals: globals.browser } },
 ];

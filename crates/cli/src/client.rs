@@ -8,7 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use fleet_client::{Client, Context, ContextError, OUTCOME_WARNING, with_unknown_outcome};
+use fleet_client::{
+    Client, Context, ContextError, OUTCOME_WARNING, silence::KnownNodes, with_unknown_outcome,
+};
 pub use fleet_client::{call, request_id};
 use fleet_proto::v1::{ListNodesRequest, Role, node_service_client::NodeServiceClient};
 use tonic::Status;
@@ -93,6 +95,11 @@ pub fn chosen_context(global: &Global, own_keys: bool) -> Result<Context> {
 pub fn client_with(global: &Global, context: &Context) -> Result<Client> {
     let identity = context.identity(&context_path(global).unwrap_or_default())?;
     Ok(Client::new(context, &identity, Duration::from_secs(global.connect_timeout))?)
+}
+
+/// Returns the nodes of the context file.
+pub fn known_nodes(global: &Global) -> Result<KnownNodes> {
+    Ok(KnownNodes::of(chosen_context(global, false)?, |it| client_with(global, it).ok()))
 }
 
 /// Returns a connection that calls only these endpoints.

@@ -7,11 +7,13 @@
 //! makes calls for an agent or for the holder of a grant.
 //!
 //! Several crates of the daemon share [`outbound`], which connects to servers outside the cluster,
-//! [`addresses`] and [`sessions`].
+//! [`addresses`] and [`sessions`]. The page shares [`callers`] and [`json`] with the daemon, and
+//! [`lookup`], [`silence`] and [`watch`] with the command line.
 #![forbid(unsafe_code)]
 
 pub mod addresses;
 mod api;
+pub mod callers;
 mod calls;
 mod certificate_errors;
 mod channel;
@@ -21,15 +23,18 @@ mod context;
 mod grant;
 pub mod identity;
 mod join;
+pub mod json;
 mod liveness;
 pub mod lookup;
 pub mod outbound;
 pub mod private_file;
 mod relay;
 pub mod sessions;
+pub mod silence;
 pub mod task_files;
 mod token;
 pub mod wait;
+pub mod watch;
 
 pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};
 pub use calls::{call_method, is_unanswered};

@@ -12,6 +12,7 @@ mod config;
 mod decode;
 pub mod dotenv;
 mod error;
+pub mod escape;
 pub mod json;
 mod node;
 mod scalar;

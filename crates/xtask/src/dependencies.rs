@@ -38,6 +38,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-client",
         ],
     ),
+    ("fleet-page", &["fleet-types", "fleet-proto", "fleet-text", "fleet-runtime", "fleet-client"]),
     ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
     (
         "fleet-definition",
@@ -102,7 +103,15 @@ const TABLE: &[(&str, &[&str])] = &[
     ),
     (
         "fleet-ingress",
-        &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-client", "fleet-mcp"],
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-client",
+            "fleet-mcp",
+            "fleet-page",
+        ],
     ),
     (
         "fleet-server",
@@ -132,6 +141,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-client",
             "fleet-mcp",
             "fleet-manifest",
+            "fleet-page",
             "fleet-control",
             "fleet-server",
         ],

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+pub use fleet_client::lookup::rest_name;
 pub use fleet_manifest::format::choices::{idle, idle_name};
-use fleet_proto::v1::{AgentLoad, Node, agent_load::Rest};
+use fleet_proto::v1::{AgentLoad, Node};
 use fleet_text::words::time;
 use fleet_types::limits::WAKE_SECONDS_MAX;
 
@@ -11,16 +12,6 @@ use crate::output::{columns, cores, size};
 
 /// Time for which a call waits that may have to wake its agent. The node gives up a little earlier.
 pub const WAKE_WAIT: Duration = Duration::from_secs(WAKE_SECONDS_MAX + 10);
-
-/// Returns the name of an agent's rest; empty for an agent that is awake and does not wait.
-pub fn rest_name(load: AgentLoad) -> &'static str {
-    match load.rest() {
-        _ if load.waiting_seconds > 0 => "waiting",
-        Rest::Unspecified => "",
-        Rest::Dozing => "dozing",
-        Rest::Asleep => "asleep",
-    }
-}
 
 /// Returns the rest of an agent in words; empty for an agent that is awake.
 pub fn rest(load: Option<AgentLoad>, sleep_obstacle: &str) -> String {

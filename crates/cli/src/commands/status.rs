@@ -13,7 +13,7 @@ use fleet_proto::{
 use crate::{
     args::{Format, Global},
     client::client,
-    commands::{backup, idle, node, placement, silence::KnownNodes, task},
+    commands::{backup, idle, node, placement, task},
     exit,
     lookup::cluster_status,
     output::{age, last, print, short},
@@ -223,7 +223,7 @@ pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     }
     let answer = match cluster_status(&client).await {
         Err(error) if error.downcast_ref().is_some_and(exit::is_unanswered) => {
-            eprintln!("{}", KnownNodes::of(global)?.explain().await.join("\n"));
+            eprintln!("{}", crate::client::known_nodes(global)?.explain().await.join("\n"));
             return Err(error);
         }
         answer => answer?,

@@ -1,9 +1,9 @@
 //! Prints results as tables, JSON or YAML.
 
-pub mod escape;
 pub mod file;
 pub mod masked;
 pub use fleet_text::{
+    escape,
     words::{amount, cores, duration, last, number_of, short, some_of},
     yaml_writer as yaml,
 };

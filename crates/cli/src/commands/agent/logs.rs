@@ -4,6 +4,7 @@ use std::{io::Write, time::Duration};
 
 use anyhow::Result;
 use fleet_client::Client;
+pub use fleet_client::lookup::read_last_lines;
 use fleet_proto::{
     error::reason,
     v1::{TailAgentLogsRequest, TailAgentLogsResponse, agent_service_client::AgentServiceClient},
@@ -95,15 +96,4 @@ pub async fn last_lines(client: &Client, name: &str, lines: u32) -> String {
         Ok(Ok(text)) => text,
         _ => String::new(),
     }
-}
-
-/// Returns the last lines of an agent's log.
-pub async fn read_last_lines(client: &Client, name: &str, lines: u32) -> Result<String, Status> {
-    let request = TailAgentLogsRequest { name: name.to_owned(), lines, ..Default::default() };
-    let mut log = tail(client, &request).await?;
-    let mut bytes = Vec::new();
-    while let Some(part) = log.message().await? {
-        bytes.extend(part.data);
-    }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::Result;
-use fleet_client::Client;
+use fleet_client::{Client, silence::KnownNodes, watch};
 use fleet_proto::v1::{
     ExplainAgentRequest, WatchResponse, agent_service_client::AgentServiceClient,
 };
@@ -36,10 +36,9 @@ use self::{
 use crate::{
     args::Global,
     client::{call, client},
-    commands::{agent::logs::read_last_lines, silence::KnownNodes},
+    commands::agent::logs::read_last_lines,
     exit,
     lookup::display_agent,
-    watch,
 };
 
 /// Shortest pause between two pictures, unless the user presses a key.
@@ -245,7 +244,7 @@ impl Top {
 /// Carries out `top`.
 pub async fn run(global: &Global) -> Result<ExitCode> {
     let client = client(global)?;
-    let nodes: KnownNodes = KnownNodes::of(global)?;
+    let nodes: KnownNodes = crate::client::known_nodes(global)?;
     let mut stream = match watch::open(&client, "").await {
         Err(status) if exit::is_unanswered(&status) => {
             eprintln!("{}", nodes.explain().await.join("\n"));

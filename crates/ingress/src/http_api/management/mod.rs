@@ -6,15 +6,13 @@
 //! - A request becomes one call with its sender's token. So the gate checks the rights and writes
 //!   the audit, and no call is repeated behind its sender's back.
 //!
-//! `request.rs` and `values.rs` read a request, `call.rs` sends it to a voter, `failure.rs` answers
+//! `fleet_client::json` reads a request and sends it to a voter, `failure.rs` answers
 //! with an error, and `openapi.rs` describes all of it.
 
-mod call;
 mod failure;
 mod openapi;
-mod request;
-mod values;
 
+use fleet_client::json::{call, is_served, request, response_json, values};
 use fleet_proto::json::pool;
 use http::{
     HeaderValue, Method, Response, StatusCode,
@@ -23,7 +21,7 @@ use http::{
 };
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
-use prost_reflect::{DynamicMessage, MethodDescriptor, SerializeOptions};
+use prost_reflect::MethodDescriptor;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
@@ -50,16 +48,6 @@ pub(super) fn has_route(path: &str) -> bool {
 
 fn path_of(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
-}
-
-/// Returns whether a method has a route. Machines join without a grant, so the gate would let any
-/// role call `JoinService`.
-fn is_served(method: &MethodDescriptor) -> bool {
-    let service = method.parent_service();
-    service.package_name() == "fleet.v1"
-        && service.name() != "JoinService"
-        && !method.is_client_streaming()
-        && !method.is_server_streaming()
 }
 
 fn method_at(path: &str) -> Result<MethodDescriptor, Refusal> {
@@ -93,18 +81,6 @@ async fn convert(
         work(message)
     });
     converted.await.map_err(|error| Status::internal(error.to_string()))?
-}
-
-/// Returns a response as JSON. Fields with default values stay, so that programs find every key.
-fn response_json(method: &MethodDescriptor, response: Bytes) -> Result<Bytes, Status> {
-    let unfit = |error: &dyn std::error::Error| {
-        Status::internal(format!("the call has succeeded, but its response has no JSON: {error}"))
-    };
-    let message = DynamicMessage::decode(method.output(), response).map_err(|it| unfit(&it))?;
-    let mut json = serde_json::Serializer::new(Vec::new());
-    let options = SerializeOptions::new().skip_default_fields(false);
-    message.serialize_with_options(&mut json, &options).map_err(|it| unfit(&it))?;
-    Ok(json.into_inner().into())
 }
 
 async fn carry_out(

@@ -1,0 +1,120 @@
+// The screen of one conversation, where an owner answers, blocks or erases a guest.
+
+import { exportCsv, guestTitle, takesChanges } from "./conversations.js";
+import { askFirst, button, element, refill, section } from "./dom.js";
+import { composer, outcomeLine, report } from "./forms.js";
+import { headline, isFinal, linkButton, pathTo } from "./screen.js";
+import { call, change, read } from "./server.js";
+import { transcriptOf } from "./transcript.js";
+
+/**
+ * @typedef {object} Controls
+ * @property {HTMLElement} part
+ * @property {(conversation: Api.Conversation, canChange: boolean) => void} update
+ */
+
+// Longest answer in characters, as in the API.
+const ANSWER_MAX = 4000;
+
+/** @type {(conversation: Api.Conversation, canChange: boolean) => string} */
+function stateWords({ channel, blocked, takenOver }, canChange) {
+  if (channel === "api") return "This chat came from this page or from a program.";
+  if (blocked) return "This guest is blocked.";
+  if (takenOver) return "The bot is silent here until you hand the chat back.";
+  return canChange ? "The bot answers this guest." : "At present you can only read this chat.";
+}
+
+/** @type {(name: string, conversation: string, refresh: () => Promise<void>) => Controls} */
+function takeoverControls(name, conversation, refresh) {
+  const request = { name, conversation };
+  const state = element("p.dim", { role: "status" });
+  const outcome = outcomeLine();
+  const takeOver = button("Take over", () => report(outcome, () =>
+    call("ConversationService/TakeOverConversation", request).then(refresh)), true);
+  const handBack = button("Hand back", () => report(outcome, () =>
+    call("ConversationService/HandBackConversation", request).then(refresh)));
+  const answer = composer(ANSWER_MAX, (text) =>
+    change("ConversationService/AnswerConversation", { ...request, text }).then(refresh));
+  return {
+    part: element("div.stack", answer, element("div.line", state, takeOver, handBack), outcome),
+    update(shown, canChange) {
+      const isOpen = canChange && shown.channel !== "api" && !shown.blocked;
+      refill(state, stateWords(shown, canChange));
+      takeOver.hidden = !isOpen || shown.takenOver;
+      answer.hidden = handBack.hidden = !isOpen || !shown.takenOver;
+    },
+  };
+}
+
+/**
+ * @param {string} name
+ * @param {() => Promise<void>} refresh
+ * @param {(remains: string[]) => void} showErasure
+ * @returns {Controls}
+ */
+function guestControls(name, refresh, showErasure) {
+  const request = { name, guest: "" };
+  const outcome = outcomeLine();
+  const save = button("Export", () => report(outcome, () => exportCsv(name, request.guest)));
+  const block = button("Block", () => report(outcome, async () => {
+    const effect = "The bot drops this guest's messages until you unblock the guest.";
+    if (!await askFirst("Block this guest?", effect, "Block now")) return;
+    await call("ConversationService/BlockGuest", request).then(refresh);
+  }));
+  const unblock = button("Unblock", () => report(outcome, () =>
+    call("ConversationService/UnblockGuest", request).then(refresh)));
+  const erase = button("Erase", () => report(outcome, async () => {
+    const effect = "The bot loses this guest's chats, files and admission. You cannot undo this.";
+    if (!await askFirst("Erase this guest?", effect, "Erase now")) return;
+    showErasure((await call("ConversationService/EraseGuest", request)).remains);
+  }));
+  const part = section("This guest", element("div.actions", save, block, unblock, erase), outcome);
+  return {
+    part,
+    update({ guest, channel, blocked }, canChange) {
+      request.guest = guest;
+      // An export without a guest would have all conversations.
+      part.hidden = !guest;
+      block.hidden = !canChange || channel === "api" || blocked;
+      unblock.hidden = !canChange || !blocked;
+      erase.hidden = !canChange;
+    },
+  };
+}
+
+/** @type {(name: string, id: string) => import("./screen.js").View} */
+export function conversationScreen(name, id) {
+  const back = element("a", { href: `#${name}/chats` }, "Conversations");
+  const { head, say, sayFailure } = headline(pathTo(name), back);
+  const transcript = transcriptOf({ name, conversation: id });
+  let isErased = false;
+  let polls = 0;
+  const poll = async () => {
+    if (isErased) return;
+    const number = ++polls;
+    const [conversation, { agent }] = await Promise.all([transcript.load(), read("member", name)]);
+    if (isErased || number !== polls || !conversation) return;
+    say("", element("bdi.cut", guestTitle(conversation)), conversation.guest);
+    for (const it of [takeover, guest]) it.update(conversation, takesChanges(agent));
+    body.hidden = chat.hidden = false;
+  };
+  /** @type {(error: unknown) => void} A draft and the outcome of an erasure stay visible. */
+  const fail = (error) => {
+    if (isErased) return;
+    sayFailure(error);
+    chat.hidden ||= isFinal(error);
+  };
+  const refresh = () => poll().catch(fail);
+  const takeover = takeoverControls(name, id, refresh);
+  const guest = guestControls(name, refresh, (remains) => {
+    isErased = true;
+    say("", "The guest is erased");
+    const places = element("ul.points", remains.map((it) => element("li", it.replaceAll("`", ""))));
+    refill(body, section("Where the words may remain", places),
+      linkButton(`${name}/chats`, "Back to the conversations"));
+  });
+  const chat = element("section.conversation", transcript.log, takeover.part);
+  const body = element("div.stack", { hidden: "" }, chat, guest.part);
+  // The title names no guest, because browsers keep titles in their history.
+  return { screen: element("div.fleet", head, body), title: "Conversation", poll, fail };
+}

@@ -1,0 +1,84 @@
+// Loads and shows the messages of one conversation. Only the bot's texts are Markdown.
+
+import { button, element, moment } from "./dom.js";
+import { outcomeLine, report } from "./forms.js";
+import { markdown } from "./markdown.js";
+import { call } from "./server.js";
+
+/** @type {Record<Api.ConversationMessage_Author, string>} */
+const AUTHORS = {
+  AUTHOR_UNSPECIFIED: "Unknown", AUTHOR_GUEST: "Guest", AUTHOR_BOT: "Bot", AUTHOR_OWNER: "Owner",
+};
+// Distance from the end within which the transcript follows new messages, in pixels.
+const FOLLOW_PX = 40;
+
+/** @type {(used: Api.ConversationToolCall) => HTMLElement} */
+function toolCall(used) {
+  return element("details.tool",
+    element("summary", "Used the tool ", element("bdi", used.tool)),
+    element("pre", used.arguments),
+    element("pre", used.result || "No result."));
+}
+
+/** @type {(message: Api.ConversationMessage) => HTMLElement} */
+function messageRow({ author, createTime, text, toolCalls }) {
+  const bubble = author === "AUTHOR_OWNER" ? "div.bubble.own" : "div.bubble";
+  return element(author === "AUTHOR_GUEST" ? "div.message" : "div.message.outgoing",
+    text && element("p.hint", [AUTHORS[author], moment(createTime)].filter(Boolean).join(" · ")),
+    text && element(bubble, { dir: "auto" }, author === "AUTHOR_BOT" ? markdown(text) : text),
+    toolCalls.map(toolCall));
+}
+
+/** @param {{name: string, conversation: string}} request */
+export function transcriptOf(request) {
+  const rows = element("div.exchange");
+  const outcome = outcomeLine();
+  const earlier = button("Show earlier messages", () => report(outcome, async () => {
+    pages += 1;
+    const fromEnd = log.scrollHeight - log.scrollTop;
+    await load();
+    log.scrollTop = log.scrollHeight - fromEnd;
+  }));
+  const attributes = { role: "log", "aria-label": "Messages", tabindex: 0 };
+  const log = element("div.talk.chat", attributes, earlier, outcome, rows);
+  new ResizeObserver(() => log.scrollTo(0, log.scrollHeight)).observe(log);
+  let pages = 1;
+  let shownVersion = "";
+  /** @type {WeakMap<Element, string>} */
+  const keys = new WeakMap();
+
+  /**
+   * Keeps known rows, so that open tools stay open and a screen reader reads only the news.
+   * @type {(messages: Api.ConversationMessage[]) => void}
+   */
+  const draw = (messages) => {
+    const isAtEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - FOLLOW_PX;
+    const wanted = messages.map((it) => JSON.stringify(it));
+    for (const row of [...rows.children]) if (!wanted.includes(keys.get(row) ?? "")) row.remove();
+    wanted.forEach((key, index) => {
+      const present = rows.children.item(index);
+      if (present && keys.get(present) === key) return;
+      keys.set(rows.insertBefore(messageRow(messages[index]), present), key);
+    });
+    while (rows.children.length > wanted.length) rows.lastChild?.remove();
+    if (isAtEnd) log.scrollTop = log.scrollHeight;
+  };
+
+  const load = async () => {
+    const latest = await call("ConversationService/GetConversation", request);
+    const version = JSON.stringify([pages, latest.messages]);
+    if (version === shownVersion) return latest.conversation;
+    // A new message shifts all pages, so the earlier pages are read again.
+    let pageToken = latest.nextPageToken;
+    for (let number = 1; number < pages && pageToken; number += 1) {
+      const page = await call("ConversationService/GetConversation", { ...request, pageToken });
+      latest.messages.unshift(...page.messages);
+      pageToken = page.nextPageToken;
+    }
+    earlier.hidden = !pageToken;
+    draw(latest.messages);
+    shownVersion = version;
+    return latest.conversation;
+  };
+  return { log, load };
+}

@@ -1,0 +1,77 @@
+//! The files of the page, which are part of the program.
+
+macro_rules! script {
+    ($name:literal) => {
+        (concat!("/", $name), "text/javascript", include_str!(concat!("../assets/", $name)))
+    };
+}
+
+/// The parser of Markdown, with the license that must accompany each copy.
+const MARKED: &str = concat!(
+    "/*\n",
+    include_str!("../assets/vendor/marked-license.txt"),
+    "*/\n",
+    include_str!("../assets/vendor/marked.js"),
+);
+
+/// The files of the page, each with its path and its type.
+const FILES: &[(&str, &str, &str)] = &[
+    ("/", "text/html; charset=utf-8", include_str!("../assets/index.html")),
+    ("/page.css", "text/css", include_str!("../assets/page.css")),
+    ("/fleet.css", "text/css", include_str!("../assets/fleet.css")),
+    ("/icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
+    ("/vendor/marked.js", "text/javascript", MARKED),
+    script!("agent.js"),
+    script!("channels.js"),
+    script!("chat.js"),
+    script!("cluster.js"),
+    script!("conversation.js"),
+    script!("conversations.js"),
+    script!("dom.js"),
+    script!("edit.js"),
+    script!("figures.js"),
+    script!("fleet.js"),
+    script!("forms.js"),
+    script!("health.js"),
+    script!("invitations.js"),
+    script!("main.js"),
+    script!("manage.js"),
+    script!("markdown.js"),
+    script!("member.js"),
+    script!("new-owner.js"),
+    script!("node.js"),
+    script!("notifiers.js"),
+    script!("now.js"),
+    script!("obstacles.js"),
+    script!("parts.js"),
+    script!("screen.js"),
+    script!("server.js"),
+    script!("silence.js"),
+    script!("tasks.js"),
+    script!("transcript.js"),
+    script!("usage.js"),
+];
+
+/// Returns the type and the text of the file at a path.
+///
+/// A debug build prefers the folder in `FLEET_PAGE_ASSETS`, so that an edit needs no build.
+pub(crate) fn find(path: &str) -> Option<(&'static str, String)> {
+    let (path, kind, text) = FILES.iter().find(|(known, ..)| *known == path)?;
+    let name = if *path == "/" { "/index.html" } else { path };
+    let folder = std::env::var("FLEET_PAGE_ASSETS").ok().filter(|_| cfg!(debug_assertions));
+    let edited = folder.and_then(|folder| std::fs::read_to_string(folder + name).ok());
+    Some((kind, edited.unwrap_or_else(|| (*text).into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_file_waits_for_a_script_to_import_it() {
+        let (_, _, index) = FILES[0];
+        for (path, ..) in &FILES[1..] {
+            assert!(index.contains(&format!("{:?}", &path[1..])), "index.html lacks {path}");
+        }
+    }
+}
