@@ -27,6 +27,7 @@ SEED = int(sys.argv[3])
 PROVIDER = os.environ["PROVIDER_URL"]
 # The cluster acts on these fields. Generated values could name any folder, program or host, or wait for days.
 PINNED = {"location": "", "command": ["cat"], "runtime": "command", "url": PROVIDER, "proxy": ""}
+PINNED |= {"acmeDirectory": "", "issuer": ""}
 
 session = requests.Session()
 session.headers["Authorization"] = f"Bearer {os.environ['TOKEN']}"

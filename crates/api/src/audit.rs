@@ -52,6 +52,12 @@ fn serial(name: &str) -> Result<u64, Status> {
     text.parse().map_err(|error| invalid_field("INVALID_RESOURCE_NAME", "page_token", name, error))
 }
 
+/// Returns whether a caller has a name. After a login, both the grant and the person count.
+fn is_by(caller: &str, name: &str) -> bool {
+    let login = caller.split_once(':').filter(|(grant, _)| *grant != "agent");
+    caller == name || login.is_some_and(|(grant, person)| grant == name || person == name)
+}
+
 #[tonic::async_trait]
 impl AuditService for Api {
     async fn list_audit_entries(
@@ -68,7 +74,7 @@ impl AuditService for Api {
         let fleet = fleet.transpose()?;
         let order = |time: prost_types::Timestamp| (time.seconds, time.nanos);
         let matches = |AuditEntry { at, note, .. }: &AuditEntry| {
-            (request.caller.is_empty() || note.caller == request.caller)
+            (request.caller.is_empty() || is_by(&note.caller, &request.caller))
                 && fleet.as_ref().is_none_or(|fleet| note.fleets.contains(fleet))
                 && request.since_time.is_none_or(|since| order(timestamp(*at)) >= order(since))
         };

@@ -108,6 +108,7 @@ impl Api {
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(super::status::disk_problems::of_nodes(state, &self.copies))
             .chain(problems::of_grants(state, now))
+            .chain(crate::status::domain_problems::find(&self.show_domain(state), now))
             .chain(
                 self.deliveries
                     .failures(state)
@@ -228,6 +229,9 @@ impl ClusterService for Api {
         self.linearize().await?;
         let counts = self.count_agents(caller.clone()).await?;
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
+        if !request.get_ref().all_hints {
+            status.problems.retain(|it| !fleet_proto::problems::is_later_hint(&it.reason));
+        }
         listing::shorten(&mut status);
         self.board.date(&mut status.problems);
         if caller.role() == fleet_core::model::GrantRole::Owner {

@@ -32,6 +32,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("MOVES_PAUSED", Critical, "failover is paused", "failover"),
     kind("NO_SPARE_VOTER", Critical, "no further voter may fail", "node list"),
     kind("NODE_COPIED", Critical, "two machines run as {}", "node get {}"),
+    kind("DOMAIN_DOWN", Critical, "the domain has no valid certificate", "domain get"),
     kind("WEBHOOKS_DOWN", Critical, "{} receives no webhooks", "node get {}"),
     kind("MODEL_ENTRY_DOWN", Critical, "agents on {} reach no model", "node get {}"),
     kind("AGENT_RUNS_TWICE", Critical, "{} has a second live session", "agent logs {}"),
@@ -94,6 +95,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("USAGE_UNPRICED", Warning, "{} uses models without a price", "usage {} --by-model"),
+    kind("RENEWAL_FAILING", Warning, "the domain's certificate is not renewed", "domain get"),
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
     kind("NODE_CROWDED", Warning, "agents on {} wait for their turn", "node get {}"),
     kind("NODE_MEMORY_LOW", Warning, "{} has little memory left", "node get {}"),
@@ -107,6 +109,16 @@ pub const KINDS: &[ProblemKind] = &[
     kind("GUESTS_NOT_SEPARATED", Hint, "guests of {} are not kept apart", "agent get {}"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
+
+/// The hints of release 0.4.0.
+const RELEASED_HINTS: [&str; 5] =
+    ["BACKUP_REPAIRED", "FLEETS_NOT_SEPARATED", "NODE_DEGRADED", "SWAP_TIGHT", "SWAP_UNUSED"];
+
+/// Returns whether a reason is that of a hint which release 0.4.0 does not know.
+pub fn is_later_hint(reason: &str) -> bool {
+    !RELEASED_HINTS.contains(&reason)
+        && KINDS.iter().any(|kind| kind.reason == reason && kind.severity == Hint)
+}
 
 /// Sets the fields of a problem that follow from its reason and the name of its subject.
 pub fn complete(problem: &mut Problem, name: &str) {

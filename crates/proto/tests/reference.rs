@@ -32,8 +32,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/control/src/proposer.rs",
 ];
 /// Reasons in [`PUBLIC_ERRORS`] that only commands of the cluster itself can get.
-const INTERNAL_REASONS: &[&str] =
-    &["CLUSTER_EXISTS", "LOGIN_INVALID", "LOGIN_WITHOUT_GRANT", "NOT_STOPPING", "STALE_GENERATION"];
+const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
@@ -180,6 +179,9 @@ fn the_page_of_the_api_lists_every_reason() {
     in_code.remove("IDAT");
     // This variable chooses the seeds of a test.
     in_code.remove("ODD_TREES");
+    // These are methods of HTTP, and names of variables or their endings.
+    let words = "DELETE GET HEAD OPTIONS PATCH POST PUT HOME KEY PASSWORD SECRET TOKEN TZ";
+    in_code.retain(|code| !words.split(' ').any(|word| word == *code));
     assert_same("api.md", &in_page, &in_code);
 }
 

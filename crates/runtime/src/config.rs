@@ -62,8 +62,11 @@ pub struct Webhooks {
     /// Address and port on which this node receives HTTPS requests.
     pub address: SocketAddr,
     /// File with the certificate of the public name, and those between it and its authority (PEM).
+    /// Empty if the node has only the certificate of the cluster's domain.
+    #[serde(default)]
     pub certificate: PathBuf,
     /// File with the private key of the certificate (PEM).
+    #[serde(default)]
     pub key: PathBuf,
     /// If true, the holders of grants can also use chat, tasks and MCP at this address.
     #[serde(default)]
@@ -71,6 +74,13 @@ pub struct Webhooks {
     /// If true, they can also make the calls of the API as JSON. Includes `api`.
     #[serde(default)]
     pub management: bool,
+}
+
+impl Webhooks {
+    /// Returns whether the settings name a certificate or a key of the node's own.
+    pub fn has_files(&self) -> bool {
+        !self.certificate.as_os_str().is_empty() || !self.key.as_os_str().is_empty()
+    }
 }
 
 /// The daemon's settings: `/etc/fleet-cluster/config.toml`, every key optional.

@@ -7,6 +7,7 @@
 //! - `membership`: keeps this node registered, and changes its role.
 //! - `access`: reaches agents from any node.
 //! - `inbox`: stores webhooks for agents that are away, and delivers them later.
+//! - `domain`: tells the public listener about the cluster's domain.
 //! - `daemon`: starts and stops everything.
 //! - [`doctor`]: examines a machine, for the command line.
 //!
@@ -24,6 +25,7 @@
 mod access;
 mod daemon;
 pub mod doctor;
+mod domain;
 mod inbox;
 mod membership;
 

@@ -19,6 +19,7 @@ mod absences;
 pub(crate) mod agent_counts;
 mod budget_problems;
 pub(crate) mod disk_problems;
+pub(crate) mod domain_problems;
 pub(crate) mod listing;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;

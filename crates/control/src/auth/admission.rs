@@ -200,6 +200,11 @@ mod tests {
             "TakeOffice",
             "FindAgent",
             "ShutDown",
+            "GetSite",
+            "GetChallenge",
+            "BeginLogin",
+            "FinishLogin",
+            "EndLogin",
             "Renew",
             "ReportFault",
         ];

@@ -9,7 +9,7 @@
 use fleet_core::{
     SealedPlace, SealedValue, Secret,
     commands::Resealed,
-    model::{BackupTarget, Notifier},
+    model::{BackupTarget, Notifier, SitePart, SiteValue},
 };
 use fleet_proto::{
     host::Repository,
@@ -59,6 +59,10 @@ impl Purpose {
 
     fn notifier() -> Self {
         Self { label: "target of a notifier".into(), owner: String::new() }
+    }
+
+    fn site(part: SitePart) -> Self {
+        Self { label: format!("site\0{}", part.as_str()), owner: String::new() }
     }
 
     fn text(fleet: &str) -> Self {
@@ -129,6 +133,7 @@ pub fn reseal(keys: &Keyring, place: SealedPlace, value: &SealedValue<'_>) -> Re
         SealedPlace::Schedule(_) | SealedPlace::Text(_) => {
             (Purpose::text(value.owner), TEXT_SALT_BYTES)
         }
+        SealedPlace::Site(part) => (Purpose::site(*part), TEXT_SALT_BYTES),
         SealedPlace::Webhook(agent, _) => (Purpose::webhook(agent), TEXT_SALT_BYTES),
     };
     let Some((prefix, bytes)) = value.bytes.split_at_checked(prefix_bytes) else {
@@ -208,6 +213,16 @@ pub fn hide_target(root: &[u8; 32], target: &NotifierTarget) -> NotifierTarget {
     let value = const_hex::encode(target.encode_to_vec());
     let hash = derive(root, &format!("request for a notifier\0{value}"));
     NotifierTarget { url: const_hex::encode(hash), ..NotifierTarget::default() }
+}
+
+/// Encrypts a part of the domain's settings.
+pub fn seal_site(keys: &Keyring, part: SitePart, value: &impl Message) -> Vec<u8> {
+    Purpose::site(part).seal_with_salt(keys, value.encode_to_vec())
+}
+
+/// Returns a part of the domain's settings; none if it does not open.
+pub fn open_site<T: Message + Default>(keys: &Keyring, value: &SiteValue) -> Option<T> {
+    T::decode(&*Purpose::site(value.part).open_with_salt(keys, &value.sealed)?).ok()
 }
 
 /// Encrypts a prompt or a result. The text opens for no other fleet.

@@ -183,6 +183,7 @@ pub fn recovered(before: &State, how: &Circumstances) -> State {
             | Record::Usage(_)
             | Record::MonthlyUsage(_)
             | Record::Notifier(_)
+            | Record::Site(_)
             | Record::Task(_)
             | Record::TaskText(_)
             | Record::Schedule(_)

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use fleet_types::{AgentId, FleetName, NotifierName, SecretName};
 
 use crate::{
-    model::{BackupTarget, ScheduleKey, Secret, SecretValue, TextKey},
+    model::{BackupTarget, ScheduleKey, Secret, SecretValue, SitePart, TextKey},
     state::{State, tables::Tables},
 };
 
@@ -24,6 +24,8 @@ pub enum SealedPlace {
     Text(TextKey),
     /// The stored webhook of an agent with this serial number.
     Webhook(AgentId, u64),
+    /// A part of the domain's settings.
+    Site(SitePart),
 }
 
 /// An encrypted value in the state.
@@ -55,6 +57,7 @@ impl State {
         core::iter::once(SealedPlace::BackupTarget)
             .chain(secrets.values().flat_map(places_of))
             .chain(notifiers.keys().cloned().map(SealedPlace::Notifier))
+            .chain(self.tables.site.keys().copied().map(SealedPlace::Site))
             .chain(schedules.keys().cloned().map(SealedPlace::Schedule))
             .chain(texts.keys().copied().map(SealedPlace::Text))
             .chain(webhooks.keys().map(|(id, serial)| SealedPlace::Webhook(id.clone(), *serial)))
@@ -75,6 +78,7 @@ impl State {
                     Some(value(&earlier.salt, &earlier.sealed, ""))
                 }
             }
+            SealedPlace::Site(part) => self.site(*part).map(|it| value(&[], &it.sealed, "")),
             SealedPlace::BackupTarget => {
                 let target: &BackupTarget = &self.backups()?.target;
                 Some(value(&target.salt, &target.sealed, &target.location))
@@ -112,6 +116,7 @@ impl State {
                     secret.sealed = bytes.into();
                 }
             }
+            SealedPlace::Site(part) => tables.site.get_mut(part)?.sealed = bytes.into(),
             SealedPlace::BackupTarget => tables.backups.get_mut(&())?.target.sealed = bytes.into(),
             SealedPlace::Notifier(name) => tables.notifiers.get_mut(name)?.sealed = bytes.into(),
             SealedPlace::Schedule(key) => {

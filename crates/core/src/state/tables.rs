@@ -14,7 +14,7 @@ use crate::{
     model::{
         Agent, AuditEntry, Backups, Bundle, Cluster, Event, Fleet, Grant, Home, JoinToken, Key,
         Node, Notifier, Purge, Quarantine, Record, RequestRecord, Schedule, ScheduleKey, Secret,
-        Task, TaskText, Tenancy, TextKey, Usage, Webhook, WebhookCounts,
+        SitePart, SiteValue, Task, TaskText, Tenancy, TextKey, Usage, Webhook, WebhookCounts,
     },
     state::table::Table,
 };
@@ -41,6 +41,7 @@ pub(super) struct Tables {
     pub(super) usage: Table<(Day, AgentId), Usage>,
     pub(super) monthly_usage: Table<(Day, AgentId), Usage>,
     pub(super) notifiers: Table<NotifierName, Notifier>,
+    pub(super) site: Table<SitePart, SiteValue>,
     pub(super) tasks: Table<TaskId, Box<Task>>,
     pub(super) texts: Table<TextKey, TaskText>,
     pub(super) schedules: Table<ScheduleKey, Box<Schedule>>,
@@ -71,6 +72,7 @@ impl Tables {
         let mut usage = Vec::new();
         let mut monthly_usage: Vec<((Day, AgentId), Usage)> = Vec::new();
         let mut notifiers = Vec::new();
+        let mut site = Vec::new();
         let mut tasks = Vec::new();
         let mut texts = Vec::new();
         let mut schedules = Vec::new();
@@ -103,6 +105,7 @@ impl Tables {
                 Record::Grant(it) => grants.push((it.name.clone(), it)),
                 Record::Audit(it) => audit.push((it.serial, it)),
                 Record::Notifier(it) => notifiers.push((it.name.clone(), it)),
+                Record::Site(it) => site.push((it.part, it)),
                 Record::Task(it) => tasks.push((it.id, it)),
                 Record::TaskText(it) => texts.push((it.key, it)),
                 Record::Schedule(it) => schedules.push((it.key(), it)),
@@ -131,6 +134,7 @@ impl Tables {
             usage: Table::restore(usage),
             monthly_usage: Table::restore(monthly_usage),
             notifiers: Table::restore(notifiers),
+            site: Table::restore(site),
             tasks: Table::restore(tasks),
             texts: Table::restore(texts),
             schedules: Table::restore(schedules),
@@ -161,6 +165,7 @@ impl Tables {
             usage,
             monthly_usage,
             notifiers,
+            site,
             tasks,
             texts,
             schedules,
@@ -186,6 +191,7 @@ impl Tables {
             .chain(usage.values().cloned().map(Record::Usage))
             .chain(monthly_usage.values().cloned().map(Record::MonthlyUsage))
             .chain(notifiers.values().cloned().map(Record::Notifier))
+            .chain(site.values().cloned().map(Record::Site))
             .chain(tasks.values().cloned().map(Record::Task))
             .chain(texts.values().cloned().map(Record::TaskText))
             .chain(schedules.values().cloned().map(Record::Schedule))
@@ -206,6 +212,7 @@ impl Tables {
             Key::Agent(id) => self.agents.get(id).cloned().map(Record::Agent),
             Key::Grant(name) => self.grants.get(name).cloned().map(Record::Grant),
             Key::Notifier(name) => self.notifiers.get(name).cloned().map(Record::Notifier),
+            Key::Site(part) => self.site.get(part).cloned().map(Record::Site),
             Key::Task(id) => self.tasks.get(id).cloned().map(Record::Task),
             Key::TaskText(key) => self.texts.get(key).cloned().map(Record::TaskText),
             Key::Schedule(key) => self.schedules.get(key).cloned().map(Record::Schedule),
@@ -261,6 +268,7 @@ impl Tables {
             usage,
             monthly_usage,
             notifiers,
+            site,
             tasks,
             texts,
             schedules,
@@ -287,6 +295,7 @@ impl Tables {
         keys.extend(usage.take_changed().map(|(day, agent)| Key::Usage(day, agent)));
         keys.extend(monthly_usage.take_changed().map(|(day, agent)| Key::MonthlyUsage(day, agent)));
         keys.extend(notifiers.take_changed().map(Key::Notifier));
+        keys.extend(site.take_changed().map(Key::Site));
         keys.extend(tasks.take_changed().map(Key::Task));
         keys.extend(texts.take_changed().map(Key::TaskText));
         keys.extend(schedules.take_changed().map(Key::Schedule));

@@ -20,8 +20,9 @@ use super::{
 pub struct PublicApi {
     api: HttpApi,
     takes_grants: bool,
-    /// None unless the configuration opens the calls of the API.
-    management: Option<SecretRules>,
+    /// True if the configuration opens the calls of the API.
+    management: bool,
+    secrets: SecretRules,
     health: Health,
 }
 
@@ -29,27 +30,31 @@ impl PublicApi {
     /// Opens the routes that `settings` ask for. The health check fails from `stopping` on.
     pub fn new(
         api: HttpApi,
-        settings: &Webhooks,
+        settings: Option<&Webhooks>,
         secrets: SecretRules,
         stopping: CancellationToken,
     ) -> Self {
         Self {
             api,
-            takes_grants: settings.api || settings.management,
-            management: settings.management.then_some(secrets),
+            takes_grants: settings.is_some_and(|it| it.api || it.management),
+            management: settings.is_some_and(|it| it.management),
+            secrets,
             health: Health::new(stopping),
         }
     }
 
-    pub(crate) fn has_route(&self, path: &str) -> bool {
+    /// Returns whether a path is of the API. The cluster's domain has all routes.
+    pub(crate) fn has_route(&self, path: &str, at_domain: bool) -> bool {
         path == health::PATH
-            || self.takes_grants && (is_for_grants(path) || management::has_route(path))
+            || (self.takes_grants || at_domain)
+                && (is_for_grants(path) || management::has_route(path))
     }
 
     /// Answers a request that [`Self::has_route`]. Calls `on_admitted` once a grant is confirmed.
     pub(crate) async fn answer(
         &self,
         request: Request<Incoming>,
+        at_domain: bool,
         on_admitted: impl FnOnce(),
     ) -> Response<Body> {
         if is_for_grants(request.uri().path()) {
@@ -59,8 +64,9 @@ impl PublicApi {
         let mut body = Arriving::new(&head, body);
         let response = if head.uri.path() == health::PATH {
             Box::pin(self.health.answer(&self.api)).await
-        } else if let Some(secrets) = self.management {
-            Box::pin(management::answer(&self.api, secrets, &head, &mut body, on_admitted)).await
+        } else if self.management || at_domain {
+            Box::pin(management::answer(&self.api, self.secrets, &head, &mut body, on_admitted))
+                .await
         } else {
             let why = "this node does not serve the API as JSON: add `management = true` to the \
                        table [webhooks] of its configuration, and restart its daemon";

@@ -8,15 +8,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use fleet_proto::node_report::{WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN};
 use fleet_runtime::{Webhooks, clock};
-use tokio_rustls::{
-    TlsAcceptor,
-    rustls::{
-        ServerConfig,
-        crypto::ring,
-        pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
-        server::{ClientHello, ResolvesServerCert},
-        sign::CertifiedKey,
-    },
+use tokio_rustls::rustls::{
+    ServerConfig,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+    server::ResolvesServerCert,
+    sign::CertifiedKey,
 };
 
 const DAY_S: i64 = 24 * 3_600;
@@ -31,6 +28,8 @@ pub(super) struct Certificate {
 }
 
 fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>> {
+    let has_both = !certificate.as_os_str().is_empty() && !key.as_os_str().is_empty();
+    ensure!(has_both, "name both `certificate` and `key`, or neither");
     let unusable = |path: &Path| format!("cannot use {}", path.display());
     let chain =
         CertificateDer::pem_file_iter(certificate).with_context(|| unusable(certificate))?;
@@ -60,13 +59,16 @@ fn check_dates(certified: &CertifiedKey, path: &Path) -> Result<Option<String>> 
 /// # Errors
 /// The message names the file and its fault.
 pub fn check(settings: &Webhooks) -> Result<()> {
+    if !settings.has_files() {
+        return Ok(());
+    }
     let certified = read(&settings.certificate, &settings.key)?;
     check_dates(&certified, &settings.certificate).map(drop)
 }
 
 impl Certificate {
-    pub(super) fn is_present(&self) -> bool {
-        self.current.read().expect("no holder panics").is_some()
+    pub(super) fn current(&self) -> Option<Arc<CertifiedKey>> {
+        self.current.read().expect("no holder panics").clone()
     }
 
     /// Reads the files again, and returns the problem that remains, in words.
@@ -101,20 +103,25 @@ impl Certificate {
     }
 }
 
-impl ResolvesServerCert for Certificate {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.current.read().expect("no holder panics").clone()
-    }
+/// Reads a chain and its key from one text. rustls cannot compare the two here, because it refuses
+/// the critical extension of a challenge.
+pub(super) fn from_pem(pem: &str) -> Option<Arc<CertifiedKey>> {
+    let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?;
+    Some(Arc::new(CertifiedKey::new(chain, ring::sign::any_supported_type(&key).ok()?)))
 }
 
-/// Returns what accepts connections with the current certificate.
-pub(super) fn acceptor(certificate: Arc<Certificate>) -> Result<TlsAcceptor> {
+/// Returns the settings of TLS for one protocol.
+pub(super) fn config(
+    certificates: Arc<dyn ResolvesServerCert>,
+    protocol: &[u8],
+) -> Result<Arc<ServerConfig>> {
     let provider = Arc::new(ring::default_provider());
     let server =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let mut server = server?.with_no_client_auth().with_cert_resolver(certificate);
-    server.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(server)))
+    let mut server = server?.with_no_client_auth().with_cert_resolver(certificates);
+    server.alpn_protocols = vec![protocol.to_vec()];
+    Ok(Arc::new(server))
 }
 
 #[cfg(test)]

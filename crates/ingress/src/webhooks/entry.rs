@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_client::callers::{Caller, Exchange};
 use fleet_proto::{
     error::{is_parked, reason},
     host::CheckPathResponse,
@@ -32,9 +33,10 @@ use tokio_util::bytes::BytesMut;
 use tonic::{Code, Status};
 
 use super::{
-    callers::{Caller, Exchange},
+    domain::Domain,
     exchange::{ANSWERING_MAX, Body, WAIT_MAX, away, for_sender, nothing_here, pass, said, whole},
     headers::clean,
+    origin,
     path::addressee,
     stored::{Arrival, Inbox, Verdict, storable},
 };
@@ -98,6 +100,7 @@ pub(super) struct Entry {
     inbox: Arc<dyn Inbox>,
     detached: Arc<Semaphore>,
     api: PublicApi,
+    pub(super) domain: Domain,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
 }
 
@@ -134,9 +137,14 @@ fn is_too_long(error: &(dyn std::error::Error + 'static)) -> bool {
 
 impl Entry {
     /// Passes requests on to `agents`.
-    pub(super) fn new(backend: Arc<dyn Backend>, inbox: Arc<dyn Inbox>, api: PublicApi) -> Self {
+    pub(super) fn new(
+        backend: Arc<dyn Backend>,
+        inbox: Arc<dyn Inbox>,
+        api: PublicApi,
+        domain: Domain,
+    ) -> Self {
         let detached: Arc<Semaphore> = Arc::new(Semaphore::new(DETACHED_MAX));
-        Self { backend, inbox, detached, api, waiting: Mutex::default() }
+        Self { backend, inbox, detached, api, domain, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -264,11 +272,20 @@ impl Entry {
         caller: Arc<Caller>,
     ) -> Response<Body> {
         let exchange = Exchange(caller);
-        let response = if self.api.has_route(request.uri().path()) {
+        let path = request.uri().path();
+        let page = self.domain.page_for(request.headers());
+        let response = if self.api.has_route(path, page.is_some()) {
             // Only a known caller keeps its connection when room is short.
-            Box::pin(self.api.answer(request, || exchange.0.note(true))).await
-        } else {
+            Box::pin(self.api.answer(request, page.is_some(), || exchange.0.note(true))).await
+        } else if let Some(page) = page.filter(|_| !path.starts_with("/a/")) {
+            let answer = Box::pin(page.answer(request, &exchange.0)).await;
+            answer.map(|body| body.map_err(|never| match never {}).boxed_unsync())
+        } else if !self.domain.may_be_addressed(request.headers()) {
             self.respond(request, &exchange.0).await
+        } else if origin::is_loaded_by_page(request.headers()) {
+            nothing_here()
+        } else {
+            origin::isolate(self.respond(request, &exchange.0).await)
         };
         // The exchange lasts as long as the body of the answer.
         let keep = move |frame| {

@@ -8,27 +8,35 @@
 //! agent's node decides that, see `fleet_host::access`. The agent itself must check who sent a
 //! request, because each service signs its requests in its own way.
 //!
-//! The same listener also serves the routes that `http_api/public.rs` opens.
+//! The same listener also serves the routes that `http_api/public.rs` opens. At the cluster's
+//! domain (`domain.rs`) it serves the page, too, and `origin.rs` keeps agents apart from the page.
 //!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
-//! `certificate.rs` reads the certificate, and reads it again after each renewal. `callers.rs`
-//! decides which connections make room for others. `stored.rs` answers for stored paths, and
+//! `certificate.rs` reads the certificate, and reads it again after each renewal. `tls.rs`
+//! chooses the certificate of a connection. `stored.rs` answers for stored paths, and
 //! `exchange.rs` sends one request to the agent that `path.rs` has found.
 //!
 //! This folder may import `backend` and `http_api`.
 
-mod callers;
 mod certificate;
+mod domain;
 mod entry;
 mod exchange;
 mod headers;
+mod origin;
 mod path;
 mod stored;
+mod tls;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
-use fleet_proto::node_report::WEBHOOKS_DOWN;
+use fleet_client::callers::{Caller, Callers};
+use fleet_proto::{host::GetSiteResponse, node_report::WEBHOOKS_DOWN, v1::Member};
 use fleet_runtime::Webhooks;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -38,20 +46,21 @@ use tokio::{
     time::Instant,
 };
 use tokio_io_timeout::TimeoutStream;
-use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use self::{
-    callers::{Caller, Callers},
-    certificate::Certificate,
-    entry::Entry,
-};
+pub use fleet_page::Logins;
+
+use self::{certificate::Certificate, entry::Entry};
 pub use self::{
     certificate::check,
+    domain::{Domain, DomainSource},
     stored::{Inbox, Verdict, deliver},
 };
 use crate::{backend::Backend, http_api::PublicApi};
 
+/// Most connections of callers.
+const CONNECTIONS_MAX: usize = 2_048;
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which a caller may take nothing of an answer.
@@ -64,52 +73,86 @@ const LOG_PAUSE: Duration = Duration::from_secs(60);
 /// Receives webhooks until `stop`, and returns a view of the entry's problem, in words.
 ///
 /// The entry keeps trying while its certificate or its address cannot be used.
+/// Without `settings`, the node listens only while it serves the cluster's domain.
 pub async fn receive(
-    settings: Webhooks,
+    settings: Option<Webhooks>,
     backend: Arc<dyn Backend>,
     inbox: Arc<dyn Inbox>,
     api: PublicApi,
+    domain: Domain,
     pause: Duration,
     stop: CancellationToken,
 ) -> watch::Receiver<Option<String>> {
     let (problem, view) = watch::channel(None);
-    let answering = Arc::new(Entry::new(backend, inbox, api));
     let mut entry = Listener {
         settings,
-        answering,
+        site: domain.source.settings(),
+        voters: backend.members(),
+        answering: Arc::new(Entry::new(backend, inbox, api, domain)),
         certificate: Arc::default(),
-        is_bound: false,
-        stop,
+        bound: None,
         problem,
     };
     // The first attempt precedes the node's registration, so that a registered node has its entry.
     entry.tend().await;
-    tokio::spawn(async move {
-        while entry.stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+    tokio::spawn(stop.run_until_cancelled_owned(async move {
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                Ok(()) = entry.site.changed() => {}
+                Ok(()) = entry.voters.changed() => {}
+            }
             entry.tend().await;
         }
-    });
+    }));
     view
 }
 
 /// The entry of this node.
 struct Listener {
-    settings: Webhooks,
+    settings: Option<Webhooks>,
+    site: watch::Receiver<Option<GetSiteResponse>>,
+    voters: watch::Receiver<Vec<Member>>,
     answering: Arc<Entry>,
     certificate: Arc<Certificate>,
-    is_bound: bool,
-    stop: CancellationToken,
+    /// The address in use, and the task that accepts its connections.
+    bound: Option<(SocketAddr, AbortOnDropHandle<()>)>,
     problem: watch::Sender<Option<String>>,
 }
 
+/// Returns the problem of a listener without files, unless the cluster gives it a certificate.
+fn lacks_certificate(site: &GetSiteResponse) -> Option<String> {
+    let why = "[webhooks] names no certificate, and the cluster gives this node none: see \
+               `fleet-cluster domain set`, which needs --worker for a worker";
+    (!site.uses_acme).then(|| format!("{WEBHOOKS_DOWN}: {why}"))
+}
+
 impl Listener {
-    /// Reads the certificate again, binds the address if that is still to do, and reports the
+    /// Returns the address at which this node should listen now.
+    fn address(&self, site: Option<&GetSiteResponse>) -> Option<SocketAddr> {
+        let site = site.filter(|it| it.uses_acme);
+        if let Some(settings) = &self.settings {
+            let awaits_files = settings.has_files() && self.certificate.current().is_none();
+            return (!awaits_files || site.is_some()).then_some(settings.address);
+        }
+        let port = site?.host.split_once(':').and_then(|(_, port)| port.parse().ok());
+        Some((Ipv6Addr::UNSPECIFIED, port.unwrap_or(443)).into())
+    }
+
+    /// Reads the certificates again, binds the address if that is still to do, and reports the
     /// result.
     async fn tend(&mut self) {
-        let mut problem = self.certificate.renew(&self.settings);
-        if !self.is_bound
-            && self.certificate.is_present()
-            && let Err(error) = self.bind().await
+        let site = self.site.borrow_and_update().clone();
+        self.answering.domain.update(site.clone(), self.voters.borrow_and_update().clone());
+        let mut problem = match &self.settings {
+            Some(settings) if settings.has_files() => self.certificate.renew(settings),
+            Some(_) => site.as_ref().and_then(lacks_certificate),
+            None => None,
+        };
+        let address = self.address(site.as_ref());
+        self.bound.take_if(|(bound, _)| Some(*bound) != address);
+        if let Some(address) = address.filter(|_| self.bound.is_none())
+            && let Err(error) = self.bind(address).await
         {
             problem = Some(format!("{WEBHOOKS_DOWN}: {error:#}"));
         }
@@ -122,22 +165,24 @@ impl Listener {
         }
     }
 
-    async fn bind(&mut self) -> Result<()> {
-        let address = self.settings.address;
-        let socket =
-            TcpListener::bind(address).await.with_context(|| format!("cannot bind {address}"))?;
-        let tls = certificate::acceptor(self.certificate.clone())?;
-        let serving = accept(socket, tls, self.answering.clone());
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(serving));
-        let Webhooks { api, management, .. } = self.settings;
-        tracing::info!(%address, api, management, "this node receives webhooks");
-        self.is_bound = true;
+    async fn bind(&mut self, address: SocketAddr) -> Result<()> {
+        let mut socket = TcpListener::bind(address).await;
+        if socket.is_err() && self.settings.is_none() {
+            // The machine may lack IPv6.
+            socket = TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+        }
+        let socket = socket.with_context(|| format!("cannot bind {address}"))?;
+        let names = tls::ByName { own: self.certificate.clone(), entry: self.answering.clone() };
+        let tls = certificate::config(Arc::new(names), b"http/1.1")?;
+        let serving = tokio::spawn(accept(socket, tls, self.answering.clone()));
+        tracing::info!(%address, "this node receives webhooks");
+        self.bound = Some((address, AbortOnDropHandle::new(serving)));
         Ok(())
     }
 }
 
-async fn accept(socket: TcpListener, tls: TlsAcceptor, entry: Arc<Entry>) {
-    let (callers, mut logged) = (Callers::default(), None::<Instant>);
+async fn accept(socket: TcpListener, tls: Arc<ServerConfig>, entry: Arc<Entry>) {
+    let (callers, mut logged) = (Callers::new(CONNECTIONS_MAX), None::<Instant>);
     loop {
         let (stream, from) = match socket.accept().await {
             Ok(accepted) => accepted,
@@ -169,14 +214,15 @@ async fn accept(socket: TcpListener, tls: TlsAcceptor, entry: Arc<Entry>) {
 /// Answers the requests of one connection.
 async fn converse(
     stream: TcpStream,
-    tls: TlsAcceptor,
+    tls: Arc<ServerConfig>,
     entry: Arc<Entry>,
     caller: Arc<Caller>,
 ) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(SILENCE_MAX));
-    let stream = tokio::time::timeout(OPENING_MAX, tls.accept(Box::pin(stream))).await??;
+    let handshake = Box::pin(tls::accept(Box::pin(stream), tls, &entry.domain));
+    let Some(stream) = tokio::time::timeout(OPENING_MAX, handshake).await?? else { return Ok(()) };
     let answer = service_fn(move |request| {
         let (entry, caller) = (entry.clone(), caller.clone());
         async move { Ok::<_, std::convert::Infallible>(entry.answer(request, caller).await) }

@@ -48,7 +48,7 @@ impl Embedded {
         };
         let (backend, entry, inbox) =
             daemon.listen(voter.as_ref(), host, &leases, Threads::Shared).await?;
-        daemon.receive_webhooks(backend.clone(), inbox).await;
+        daemon.receive_webhooks(backend.clone(), inbox, voter.as_ref()).await;
         let api: HttpApi = HttpApi::new(backend, daemon.identity.clone());
         let open = |port: u16| std::future::ready(models::bind(port));
         models::listen(&entry, api, daemon.entry_port()?, open, &daemon.stop);

@@ -36,6 +36,7 @@ use fleet_proto::{
 };
 use fleet_raft::{Node, Threads};
 use fleet_types::{HostPort, limits};
+use futures::FutureExt;
 use tokio::{net::TcpListener, runtime::Handle};
 use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
 use tonic::{
@@ -46,7 +47,7 @@ use tonic::{
 use super::{Daemon, host_services::HostServices, listen_ip, reflection, voter::VoterServices};
 use crate::{
     access::{self, Agents},
-    inbox,
+    domain, inbox,
 };
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
@@ -262,22 +263,33 @@ impl Daemon {
         Ok(())
     }
 
-    /// Receives webhooks, if the configuration says where.
+    /// Receives webhooks, if the configuration or the cluster's domain says where.
     ///
     /// Returns a view of the entry's problem. The node's agents run nevertheless.
     pub(super) async fn receive_webhooks(
         &self,
         backend: Arc<dyn Backend>,
         inbox: Arc<inbox::Client>,
+        voter: Option<&VoterServices>,
     ) -> tokio::sync::watch::Receiver<Option<String>> {
-        let Some(settings) = self.config.webhooks.clone() else {
+        let settings = self.config.webhooks.clone();
+        if settings.is_none() && voter.is_none() {
             return tokio::sync::watch::channel(None).1;
-        };
+        }
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
         let api = HttpApi::new(backend.clone(), self.identity.clone());
         let secrets = SecretRules { takes_secret, is_voter: self.me.voter };
-        let api = PublicApi::new(api, &settings, secrets, self.told.clone());
-        webhooks::receive(settings, backend, inbox, api, pause, self.stop.clone()).await
+        let api = PublicApi::new(api, settings.as_ref(), secrets, self.told.clone());
+        let routes =
+            access::Routes::new(self.me.node, None, backend.members(), self.identity.clone());
+        let source = domain::Source::new(routes, backend.members());
+        let learning = match voter {
+            Some(voter) => source.clone().follow(voter.api.clone()).boxed(),
+            None => source.clone().poll(pause).boxed(),
+        };
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(learning));
+        let domain = webhooks::Domain::new(source, self.identity.clone());
+        webhooks::receive(settings, backend, inbox, api, domain, pause, self.stop.clone()).await
     }
 
     fn spawn(

@@ -281,7 +281,7 @@ impl Daemon {
 
         let (backend, entry, inbox) =
             self.listen(voter, self.host_services(voter, &host), leases, Threads::Own).await?;
-        let webhooks = self.receive_webhooks(backend.clone(), inbox).await;
+        let webhooks = self.receive_webhooks(backend.clone(), inbox, voter).await;
         self.watch_own_address();
         let degraded = self.prepare_network(&host, &leased, range);
         let api = HttpApi::new(backend, self.identity.clone());

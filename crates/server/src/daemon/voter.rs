@@ -119,6 +119,7 @@ impl Daemon {
             deliveries: Default::default(),
             shared_bots: Default::default(),
             schemas: Default::default(),
+            site: Default::default(),
         });
         fleet_api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })

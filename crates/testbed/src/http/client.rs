@@ -100,8 +100,10 @@ impl Client {
         for (name, value) in &self.headers {
             head = head.header(*name, value);
         }
-        let request: Request<String> =
-            head.header("host", self.address.to_string()).body(body).expect("a request");
+        if self.headers.iter().all(|(name, _)| *name != "host") {
+            head = head.header("host", self.address.to_string());
+        }
+        let request: Request<String> = head.body(body).expect("a request");
         let stream: TcpStream = TcpStream::connect(self.address).await.expect("a listener");
         let Some(tls) = self.tls.clone() else { return exchange(stream, request).await };
         let connecting = TlsConnector::from(tls).connect(self.address.ip().into(), stream);

@@ -18,11 +18,12 @@ use super::news::{Key, key};
 use crate::Api;
 
 /// Problems that go on under another reason.
-const SUCCESSORS: [(&str, &str); 8] = [
+const SUCCESSORS: [(&str, &str); 9] = [
     ("BUDGET_LOW", "BUDGET_SPENT"),
     ("HOME_BEHIND", "HOME_UNKEPT"),
     ("HOME_UNKEPT", "HOME_BEHIND"),
     ("CHANGE_STALLED", "CHANGE_STOPPED"),
+    ("RENEWAL_FAILING", "DOMAIN_DOWN"),
     ("WEBHOOK_CERTIFICATE_ENDS", "WEBHOOKS_DOWN"),
     ("AGENT_UNREADY", "AGENT_NOT_SERVING"),
     ("AGENT_NOT_SERVING", "AGENT_CHANNEL_DOWN"),

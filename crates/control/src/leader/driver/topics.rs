@@ -36,6 +36,8 @@ pub enum Topic {
     Webhooks,
     /// Notifiers.
     Notifiers,
+    /// The settings of the cluster's domain.
+    Site,
     /// The leader or the members of Raft, or a doubt about the quorum.
     Raft,
     /// The reports of hosts on their agents.
@@ -60,6 +62,7 @@ impl Topic {
             Key::Task(_) => Self::Tasks,
             Key::Backups => Self::Backups,
             Key::Webhook(..) => Self::Webhooks,
+            Key::Site(_) => Self::Site,
             Key::Notifier(_) => Self::Notifiers,
             Key::Token(_)
             | Key::Request(_)

@@ -30,6 +30,7 @@ fn store_of(record: &Record) -> (&'static str, Bound) {
         Record::Grant(_) => ("grants", Level),
         Record::Bundle(_) => ("bundles", Level),
         Record::Usage(_) => ("usage by day", Level),
+        Record::Site(_) => ("settings of the domain", Level),
         Record::Notifier(_) => ("notifiers", Level),
         Record::Task(_) => ("tasks", Level),
         Record::TaskText(_) => ("texts of tasks", Level),

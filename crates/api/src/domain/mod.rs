@@ -1,0 +1,148 @@
+//! `fleet.v1.DomainService`: the cluster's public name, its certificate and its logins.
+//!
+//! Only the leader talks to the authority and to the login provider. The results enter the log
+//! encrypted, so that any node goes on where another has stopped.
+//!
+//! - `parse.rs` checks the settings.
+//! - `schedule.rs` decides when a certificate is due, and `acme.rs` orders it.
+//! - `oidc.rs` asks the provider who a person is, and `people.rs` finds the person's grant.
+//! - `nodes.rs` answers the nodes that serve the domain.
+//! - `fetch.rs` sends the requests of both libraries.
+
+mod acme;
+mod fetch;
+mod nodes;
+mod oidc;
+mod parse;
+pub(crate) mod people;
+mod schedule;
+
+use std::{sync::Mutex, time::Duration};
+
+use fleet_control::auth::sealing::{keyed_number, open_site, seal_site};
+use fleet_core::{Operation, State, commands::SetSite, model::SitePart, rules::RULES_OF_DOMAINS};
+use fleet_proto::{
+    convert::api::timestamp,
+    error::status,
+    storage::{SiteCertificate, SiteDomain, SiteProvider},
+    v1::{
+        Domain, GetDomainRequest, GetDomainResponse, LoginProvider, SetDomainRequest,
+        SetDomainResponse, SetLoginProviderRequest, SetLoginProviderResponse,
+        domain_service_server::DomainService,
+    },
+};
+use fleet_runtime::clock;
+use fleet_types::{NodeId, Revision, Timestamp};
+use prost::Message;
+use tonic::{Code, Request, Response, Status};
+
+pub(crate) use self::acme::keep_certified;
+use self::schedule::Certification;
+use crate::Api;
+
+/// The facts that only the present leader needs.
+#[derive(Default)]
+pub struct Memory {
+    /// The certificate and the key that answer the open challenge, in PEM.
+    challenge: Mutex<String>,
+    logins: oidc::Logins,
+}
+
+fn show_provider(provider: SiteProvider) -> LoginProvider {
+    let SiteProvider { issuer, client_id, scopes, groups_claim, ca, session_ms, .. } = provider;
+    let session_ttl = Duration::from_millis(session_ms).try_into().ok();
+    LoginProvider { issuer, client_id, scopes, groups_claim, session_ttl, ca }
+}
+
+impl Api {
+    fn open_part<T: Message + Default>(
+        &self,
+        state: &State,
+        part: SitePart,
+    ) -> Option<(T, Revision)> {
+        let value = state.site(part)?;
+        Some((open_site(&self.secrets.sealing, value)?, value.revision))
+    }
+
+    /// Returns the command that stores or removes a part.
+    fn set_part(&self, part: SitePart, value: Option<&impl Message>) -> Operation {
+        let sealed = value.map(|it| seal_site(&self.secrets.sealing, part, it));
+        Operation::SetSite(SetSite { part, sealed: sealed.unwrap_or_default() })
+    }
+
+    fn certification(&self, state: &State) -> Option<Certification> {
+        let (domain, revision) = self.open_part(state, SitePart::Domain)?;
+        let stored = self.open_part::<SiteCertificate>(state, SitePart::Certificate);
+        let certificate = stored.map(|(it, _)| it).unwrap_or_default();
+        Some(Certification { domain, revision: revision.0, certificate })
+    }
+
+    pub(crate) fn show_domain(&self, state: &State) -> GetDomainResponse {
+        let provider = self.open_part(state, SitePart::Provider);
+        let login_provider = provider.map(|(it, _)| show_provider(it));
+        let Some(known) = self.certification(state) else {
+            return GetDomainResponse { login_provider, ..Default::default() };
+        };
+        let SiteDomain { host, acme_directory, acme_ca, workers, .. } = known.domain.clone();
+        let name = |id| Some(state.nodes().get(&NodeId(id))?.name.to_string());
+        let workers = workers.into_iter().filter_map(name).collect();
+        let next = known.next_order_ms().map(Timestamp);
+        let ordering = next.is_some_and(|it| it <= clock::now());
+        GetDomainResponse {
+            domain: Some(Domain { host, acme_directory, acme_ca, workers }),
+            expire_time: known.issued().map(|it| timestamp(Timestamp(it.ends_ms))),
+            next_order_time: next.filter(|_| !ordering).map(timestamp),
+            ordering,
+            failure: if known.failures() > 0 { known.certificate.failure } else { String::new() },
+            login_provider,
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl DomainService for Api {
+    async fn set_domain(
+        &self,
+        request: Request<SetDomainRequest>,
+    ) -> Result<Response<SetDomainResponse>, Status> {
+        let request = request.into_inner();
+        let domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
+        if domain.is_some() {
+            // An older node would let agents answer in the origin of the page.
+            self.check_node_rules(RULES_OF_DOMAINS)?;
+        }
+        let set = self.set_part(SitePart::Domain, domain.as_ref());
+        self.change(&request.request_id, &request, set).await?;
+        Ok(Response::new(SetDomainResponse {}))
+    }
+
+    async fn get_domain(
+        &self,
+        _: Request<GetDomainRequest>,
+    ) -> Result<Response<GetDomainResponse>, Status> {
+        self.read(|state| self.show_domain(state)).await.map(Response::new)
+    }
+
+    async fn set_login_provider(
+        &self,
+        request: Request<SetLoginProviderRequest>,
+    ) -> Result<Response<SetLoginProviderResponse>, Status> {
+        let mut request = request.into_inner();
+        let provider = parse::provider(&request)?;
+        // The log holds a hash of each request, from which a reader could guess a short secret.
+        let hidden = keyed_number(&self.secrets.agent_token_key, request.client_secret.as_bytes());
+        request.client_secret = hidden.to_string();
+        if let Some(provider) = &provider
+            && !self.is_done(&request.request_id, &request).await?
+        {
+            if self.read(|state| state.site(SitePart::Domain).is_none()).await? {
+                let why = "a login needs a domain: run `fleet-cluster domain set NAME` first";
+                return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
+            }
+            oidc::discover(provider).await?;
+        }
+        let set = self.set_part(SitePart::Provider, provider.as_ref());
+        self.change(&request.request_id, &request, set).await?;
+        Ok(Response::new(SetLoginProviderResponse {}))
+    }
+}

@@ -1,0 +1,117 @@
+//! Holds the certificate and the page of the cluster's domain on one node.
+
+use std::{
+    sync::{Arc, RwLock, RwLockReadGuard},
+    time::Duration,
+};
+
+use fleet_client::{Identity, Relay, silence::KnownNodes};
+use fleet_page::{Logins, Site};
+use fleet_proto::{host::GetSiteResponse, v1::Member};
+use http::{HeaderMap, header::HOST};
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
+use tokio_rustls::rustls::sign::CertifiedKey;
+
+use super::certificate::from_pem;
+
+/// Time for which the leader's answer to a challenge is reused, because anybody can ask for it.
+/// The leader waits longer before it calls in the authority.
+const CHALLENGE_KEPT: Duration = Duration::from_millis(500);
+
+/// The way from the listener to the cluster's domain.
+#[tonic::async_trait]
+pub trait DomainSource: Logins {
+    /// Returns the settings as this node knows them; none until the node has learnt them.
+    fn settings(&self) -> watch::Receiver<Option<GetSiteResponse>>;
+
+    /// Returns the certificate and the key for the open ACME challenge in PEM, or an empty text.
+    async fn challenge(&self) -> String;
+}
+
+#[derive(Default)]
+struct Served {
+    settings: Option<GetSiteResponse>,
+    voters: Vec<Member>,
+    certificate: Option<Arc<CertifiedKey>>,
+    page: Option<Arc<Site>>,
+}
+
+/// The domain on this node.
+pub struct Domain {
+    pub(super) source: Arc<dyn DomainSource>,
+    identity: Identity,
+    served: RwLock<Served>,
+    challenge: Mutex<Option<(Instant, Option<Arc<CertifiedKey>>)>>,
+}
+
+fn host_in(headers: &HeaderMap) -> &str {
+    headers.get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default()
+}
+
+fn name_of(host: &str) -> &str {
+    host.split(':').next().unwrap_or_default().trim_end_matches('.')
+}
+
+impl Domain {
+    /// Creates the domain of the node with this identity.
+    pub fn new(source: Arc<dyn DomainSource>, identity: Identity) -> Self {
+        Self { source, identity, served: RwLock::default(), challenge: Mutex::default() }
+    }
+
+    fn served(&self) -> RwLockReadGuard<'_, Served> {
+        self.served.read().expect("no holder panics")
+    }
+
+    /// Takes over new settings or voters. Logins go on, because the page stores none.
+    pub(super) fn update(&self, settings: Option<GetSiteResponse>, voters: Vec<Member>) {
+        let mut served = self.served.write().expect("no holder panics");
+        if served.settings == settings && served.voters == voters {
+            return;
+        }
+        let own = settings.as_ref().filter(|it| it.may_serve);
+        let page = own.and_then(|it| {
+            let relay = Relay::new(&self.identity, &voters).ok()?;
+            let logins = it.has_login_provider.then(|| self.source.clone() as Arc<dyn Logins>);
+            Some(
+                Site::of_node(it.host.clone(), relay, KnownNodes::of_voters(&voters), logins)
+                    .into(),
+            )
+        });
+        let certificate = own.and_then(|it| from_pem(&it.certificate_pem));
+        *served = Served { settings, voters, certificate, page };
+    }
+
+    /// Returns whether a host has the domain's name, or the node does not know the name yet.
+    pub(super) fn may_be(&self, host: &str) -> bool {
+        let is_same =
+            |own: &str| !own.is_empty() && name_of(own).eq_ignore_ascii_case(name_of(host));
+        self.served().settings.as_ref().is_none_or(|it| is_same(&it.host))
+    }
+
+    /// Returns whether a request may go to the domain's name, at any port.
+    pub(super) fn may_be_addressed(&self, headers: &HeaderMap) -> bool {
+        self.may_be(host_in(headers))
+    }
+
+    /// Returns the page if this node serves the domain, and the request goes there.
+    pub(super) fn page_for(&self, headers: &HeaderMap) -> Option<Arc<Site>> {
+        self.may_be_addressed(headers).then(|| self.served().page.clone())?
+    }
+
+    pub(super) fn certificate(&self) -> Option<Arc<CertifiedKey>> {
+        self.served().certificate.clone()
+    }
+
+    /// Returns the certificate that answers the open challenge.
+    pub(super) async fn challenge(&self) -> Option<Arc<CertifiedKey>> {
+        let mut known = self.challenge.lock().await;
+        if known.as_ref().is_none_or(|(at, _)| at.elapsed() > CHALLENGE_KEPT) {
+            let answer = from_pem(&self.source.challenge().await);
+            *known = Some((Instant::now(), answer));
+        }
+        known.as_ref()?.1.clone()
+    }
+}
