@@ -614,6 +614,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(tasks::operations())
         .chain(webhooks::operations())
         .chain(site::operations())
+        .chain(hosting::operations())
         .chain(separation::operations())
         .chain(healing::operations())
         .chain(replacements::operations())

@@ -19,6 +19,16 @@ pub fn operation() -> Op {
         ca: "pem".into(),
         proxy: "http://proxy:3128".into(),
         proxy_secret: Some("login".parse().unwrap()),
+        ..RouteOptions::default()
     };
+    Op::CreateFleet(create)
+}
+
+pub fn plain_operation() -> Op {
+    let Op::CreateFleet(mut create) = operation() else { unreachable!() };
+    let route = create.models.routes.values_mut().last().unwrap();
+    route.api = fleet_core::model::ModelApi::Http;
+    route.options =
+        RouteOptions { allow: vec!["GET /*".into()], user: "git".into(), ..Default::default() };
     Op::CreateFleet(create)
 }
