@@ -29,6 +29,10 @@ impl Api {
         self.raft.read(|state| {
             let Some(fleet) = state.fleets().get(fleet) else { return };
             for name in fleet.models.routes_with(secret) {
+                // The cluster knows no harmless request for any other API.
+                if fleet.models.routes[name].api == fleet_core::model::ModelApi::Http {
+                    continue;
+                }
                 // The owner sets the secrets of a route one by one.
                 if fleet.models.routes[name].secrets().all(|it| state.has_value(fleet, it)) {
                     let (call, has_bots) = self.trials().try_key(state, fleet, name, own);

@@ -27,6 +27,10 @@ pub struct RouteOptions {
     pub proxy: String,
     /// Secret with `user:password` for the proxy.
     pub proxy_secret: Option<SecretName>,
+    /// The requests that pass a plain route, each as methods and a path.
+    pub allow: Vec<String>,
+    /// User with whom a plain route sends its key as the password of a Basic login.
+    pub user: String,
 }
 
 impl RouteOptions {

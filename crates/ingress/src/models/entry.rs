@@ -12,9 +12,13 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::host::{FleetRoutes, SetRoutesRequest};
+use base64::{Engine, prelude::BASE64_STANDARD};
+use fleet_proto::{
+    host::{FleetRoutes, SetRoutesRequest},
+    v1::model_route::Api,
+};
 use fleet_types::{AgentId, limits::MODEL_CALLS_MAX};
-use http::{Request, Response, StatusCode, request::Parts};
+use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use tokio::{sync::watch, time::timeout};
@@ -29,6 +33,8 @@ use super::{
     failures::Failures,
     fallback::Admitted,
     formats::{self, Call, Kind},
+    guest_share,
+    plain::{self, LogLine},
     request::Facts,
     target::Target,
     upstream::Upstream,
@@ -76,6 +82,32 @@ impl Drop for OpenCall {
             }
         }
     }
+}
+
+impl OpenCall {
+    /// Keeps the call open until the body of its answer has ended.
+    fn hold(self, response: Response<Body>) -> Response<Body> {
+        let hold = move |frame| {
+            let _held_by_the_body = &self;
+            frame
+        };
+        response.map(|body| body.map_frame(hold).boxed_unsync())
+    }
+}
+
+/// Returns the password of a Basic login, in which programs like Git show a key.
+fn basic_password(head: &Parts) -> Option<String> {
+    let encoded = head.headers.get(header::AUTHORIZATION)?.as_bytes().strip_prefix(b"Basic ")?;
+    let login = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    Some(login.split_once(':')?.1.to_owned())
+}
+
+/// Answers with a refusal. A client that is still sending would see only a broken connection, so
+/// the node first reads the request.
+async fn refuse(refusal: Refusal, mut body: Incoming) -> Response<Body> {
+    let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
+    let _ = timeout(DISCARDING_MAX, discarding).await;
+    refusal.into_response()
 }
 
 fn not_found(why: String) -> Refusal {
@@ -145,8 +177,9 @@ impl Entry {
 
     /// Finds the agent that calls, and counts its call as open.
     fn open(&self, head: &Parts, close: &CancellationToken) -> Result<OpenCall, Refusal> {
-        let holder =
-            formats::shown_keys(&head.headers, &head.uri).find_map(|it| self.backend.holder_of(it));
+        let holder = formats::shown_keys(&head.headers, &head.uri)
+            .find_map(|it| self.backend.holder_of(it))
+            .or_else(|| self.backend.holder_of(&basic_password(head)?));
         let Some(holder) = holder else {
             let why =
                 "the call lacks the key of an agent of this node: use $FLEET_KEY as the API key";
@@ -199,6 +232,9 @@ impl Entry {
         open: OpenCall,
     ) -> Result<Response<Body>, Refusal> {
         let agent = &open.agent;
+        if head.uri.path() == guest_share::PATH {
+            return Ok(guest_share::answer(&self.budgets, agent, &head.uri));
+        }
         let parts = head.uri.path().strip_prefix("/models/").and_then(|rest| rest.split_once('/'));
         let (name, path) =
             parts.ok_or_else(|| not_found("call /models/ROUTE/ and the provider's path".into()))?;
@@ -242,11 +278,48 @@ impl Entry {
         }
         let admitted: Admitted<'_> = Admitted { head, call, facts, body, permit };
         let response: Response<Body> = admitted.pass(self, &targets).await;
-        let hold = move |frame| {
-            let _held_by_the_body = &open;
-            frame
+        Ok(open.hold(response))
+    }
+
+    /// Answers a request to a plain route. `rest` is the route's name with the path behind it.
+    async fn answer_plain(
+        &self,
+        head: &Parts,
+        rest: &str,
+        body: Incoming,
+        close: &CancellationToken,
+    ) -> Response<Body> {
+        let (name, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        // A key in the query would reach the server, which may have a parameter of that name.
+        let mut without_query = head.clone();
+        without_query.uri = http::Uri::default();
+        let open = match self.open(&without_query, close) {
+            Ok(open) => open,
+            Err(refusal) => {
+                let mut response = refuse(refusal, body).await;
+                let challenge = HeaderValue::from_static("Basic realm=\"FLEET_KEY\"");
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+                return response;
+            }
         };
-        Ok(response.map(|body| body.map_frame(hold).boxed_unsync()))
+        let agent = &open.agent;
+        let all = match self.routes_with(agent, name).await {
+            Ok(all) => all,
+            Err(refusal) => return refuse(refusal, body).await,
+        };
+        let target = routes_of(&all, agent).and_then(|fleet| Target::called(fleet, agent, name));
+        let Some(target) = target.filter(|it| it.route.api() == Api::Http) else {
+            let fleet = &agent.fleet;
+            let why = format!("fleet {fleet} has no route {name:.60} with `api: http`: add it");
+            return refuse(not_found(why), body).await;
+        };
+        match plain::admit(&target, head, path) {
+            Ok(request) => open.hold(self.pass_plain(&target, head, request.map(|()| body)).await),
+            Err(refusal) => {
+                LogLine::begin(&target, head).end(refusal.status);
+                refuse(refusal, body).await
+            }
+        }
     }
 
     /// Answers a request. `close` ends the connection that carries the request.
@@ -256,6 +329,9 @@ impl Entry {
         close: &CancellationToken,
     ) -> Response<Body> {
         let (head, mut body) = request.into_parts();
+        if let Some(rest) = head.uri.path().strip_prefix(plain::PREFIX) {
+            return Box::pin(self.answer_plain(&head, rest, body, close)).await;
+        }
         let passing = async {
             let open: OpenCall = self.open(&head, close)?;
             let agent: AgentId = open.agent.clone();
@@ -267,13 +343,7 @@ impl Entry {
         // The box keeps idle connections small.
         match Box::pin(passing).await {
             Ok(response) => response,
-            Err(refusal) => {
-                // A client that is still sending would see a broken connection, and not the
-                // refusal.
-                let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
-                let _ = timeout(DISCARDING_MAX, discarding).await;
-                refusal.into_response()
-            }
+            Err(refusal) => refuse(refusal, body).await,
         }
     }
 }

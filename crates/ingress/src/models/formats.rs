@@ -92,6 +92,7 @@ fn actions(api: Api) -> &'static [(&'static str, Kind)] {
             ("images/variations", Kind::Paid),
             ("moderations", Kind::Free),
         ],
+        Api::Http => &[],
         Api::Anthropic => {
             &[("messages", Kind::Conversation), ("messages/count_tokens", Kind::Free)]
         }
@@ -108,6 +109,9 @@ fn actions(api: Api) -> &'static [(&'static str, Kind)] {
 
 /// Returns the calls of a format that pass, in words.
 pub(super) fn known_calls(api: Api) -> String {
+    if api == Api::Http {
+        return "its API below /routes/ROUTE/".into();
+    }
     let names: Vec<&str> = actions(api).iter().map(|(name, _)| *name).collect();
     let prefix: &str = if api == Api::Gemini { "models/MODEL:" } else { "" };
     format!("GET models and models/MODEL, and POST {prefix}{}", names.join(", "))
@@ -157,7 +161,7 @@ impl<'a> Call<'a> {
         let versioned = path.split_once('/').filter(|(first, _)| ["v1", "v1beta"].contains(first));
         let (version, path) =
             versioned.map_or((None, path), |(version, rest)| (Some(version), rest));
-        if method == Method::GET {
+        if method == Method::GET && api != Api::Http {
             let passes: bool = path == "models" || is_model(api, path.strip_prefix("models/")?);
             return passes.then_some(Self { version, path, action: path, kind: Kind::Free });
         }
@@ -209,7 +213,7 @@ impl<'a> Call<'a> {
 }
 
 /// Returns the parameters of a query, each as its name and as `name=value`.
-fn parameters(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn parameters(uri: &Uri) -> impl Iterator<Item = (&str, &str)> {
     let pairs = uri.query().unwrap_or_default().split('&').filter(|it| !it.is_empty());
     pairs.map(|pair| (pair.split('=').next().unwrap_or(pair), pair))
 }
@@ -239,9 +243,17 @@ fn hides_figures(pair: &str) -> bool {
 
 /// Returns the query for the provider, with its `?`. The route's parameters replace the agent's.
 pub(super) fn query(uri: &Uri, of_route: &BTreeMap<String, String>) -> String {
-    let own = parameters(uri).filter(|(name, pair)| {
-        *name != "key" && !of_route.contains_key(*name) && !hides_figures(pair)
-    });
+    query_with(uri, of_route, |name, pair| name != "key" && !hides_figures(pair))
+}
+
+/// Returns a query with the route's parameters, and with those of the agent that pass.
+pub(super) fn query_with(
+    uri: &Uri,
+    of_route: &BTreeMap<String, String>,
+    passes: fn(&str, &str) -> bool,
+) -> String {
+    let own =
+        parameters(uri).filter(|(name, pair)| !of_route.contains_key(*name) && passes(name, pair));
     let added =
         of_route.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(value)));
     let pairs: Vec<String> = own.map(|(_, pair)| pair.to_owned()).chain(added).collect();
@@ -292,6 +304,7 @@ pub(super) fn key_header<'a>(route: &'a ModelRoute, of_agent: &HeaderMap) -> &'a
         _ if !route.key_header.is_empty() => &route.key_header,
         Api::Anthropic => anthropic,
         Api::Gemini => gemini,
+        Api::Http => openai,
         _ if of_agent.contains_key(azure) && !is_versioned => azure,
         _ => openai,
     }

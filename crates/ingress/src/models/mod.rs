@@ -14,6 +14,8 @@
 //! - `faults.rs` judges errors, and `failures/` turns runs of errors into pauses and problems.
 //! - `meter.rs` counts a call, with `scanner.rs`, `figures.rs` and `estimate.rs`.
 //! - `counters.rs` sums the counts up until the leader has them.
+//! - `guest_share.rs` says whether a guest of a bot has used too much.
+//! - `plain.rs` serves the routes to other APIs, below `/routes/`.
 //! - `service.rs` receives the routes from the leader.
 //! - `trial.rs` tries a key and a model with a short call of its own.
 //!
@@ -31,9 +33,11 @@ mod fallback;
 mod faults;
 mod figures;
 mod formats;
+mod guest_share;
 mod listener;
 mod mask;
 mod meter;
+mod plain;
 mod request;
 mod scanner;
 mod service;

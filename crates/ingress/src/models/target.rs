@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_client::outbound::Options;
 use fleet_core::model::{allows_model, split_fallback};
 use fleet_proto::{convert::route_options::secrets_of, host::FleetRoutes, v1::ModelRoute};
@@ -29,6 +30,9 @@ pub(super) fn fingerprint(fleet: &FleetRoutes, name: &str) -> u64 {
     if let Some(route) = fleet.routes.get(name) {
         (route.api, &route.url, &route.target_agent, &route.ca, &route.proxy).hash(&mut hasher);
         (&route.query, &route.headers, &route.secret_headers, &route.key_header).hash(&mut hasher);
+        if !route.user.is_empty() {
+            route.user.hash(&mut hasher);
+        }
         secrets_of(route).for_each(|secret| value_of(fleet, name, secret).hash(&mut hasher));
     }
     hasher.finish()
@@ -106,6 +110,17 @@ impl<'a> Target<'a> {
         names.filter_map(|name| self.value(name).split_whitespace().last()).collect()
     }
 
+    /// Returns the encoded user and key, if the route has a Basic login.
+    pub(super) fn basic_login(&self) -> Option<String> {
+        let login = || format!("{}:{}", self.route.user, self.value(&self.route.secret));
+        (!self.route.user.is_empty()).then(|| BASE64_STANDARD.encode(login()))
+    }
+
+    /// Returns the base address of the provider.
+    pub(super) fn base(&self) -> String {
+        self.route.target_agent.parse().map_or_else(|_| self.route.url.clone(), |it| base_of(&it))
+    }
+
     /// Returns the settings of the connection; none if the provider is an agent.
     pub(super) fn connection(&self) -> Option<Options> {
         (!self.route.url.is_empty()).then(|| Options {
@@ -124,7 +139,9 @@ impl<'a> Target<'a> {
             headers.insert(name.parse::<HeaderName>().ok()?, value);
             Some(())
         };
-        if !route.secret.is_empty() {
+        if let Some(login) = self.basic_login() {
+            set("authorization", &format!("Basic {login}"))?;
+        } else if !route.secret.is_empty() {
             let name: &str = formats::key_header(route, &head.headers);
             let is_bearer: bool = name.eq_ignore_ascii_case("authorization");
             let scheme: &str = if is_bearer { "Bearer " } else { "" };
@@ -144,16 +161,18 @@ impl<'a> Target<'a> {
         call: &Call<'_>,
         model: Option<&str>,
     ) -> Result<Request<()>, String> {
+        let query = formats::query(&head.uri, &self.route.query);
+        self.request_to(head, &(call.at(self.route.api(), &self.base(), model) + &query))
+    }
+
+    /// Returns a request with the route's credentials for `address`, without its body.
+    pub(super) fn request_to(&self, head: &Parts, address: &str) -> Result<Request<()>, String> {
         let Subject { agent, route: name, .. } = &self.subject;
         let route: &ModelRoute = self.route;
         if let Some(secret) = secrets_of(route).find(|it| self.value(it).is_empty()) {
             let command: String = format!("fleet-cluster secret set {}/{secret}", agent.fleet);
             return Err(format!("route {name} has no key yet: run `{command}`"));
         }
-        let base: String =
-            route.target_agent.parse().map_or_else(|_| route.url.clone(), |it| base_of(&it));
-        let address: String =
-            call.at(route.api(), &base, model) + &formats::query(&head.uri, &route.query);
         let mut request: Request<()> = Request::new(());
         *request.method_mut() = head.method.clone();
         *request.uri_mut() = address

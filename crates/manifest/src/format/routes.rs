@@ -18,11 +18,11 @@ impl TryFrom<String> for Format {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let all = [Api::Openai, Api::Anthropic, Api::Gemini];
+        let all = [Api::Openai, Api::Anthropic, Api::Gemini, Api::Http];
         let known = all.into_iter().find(|api| text.trim().eq_ignore_ascii_case(api_name(*api)));
         known
             .map(Self)
-            .ok_or_else(|| format!("{text:?} is no format: use openai, anthropic or gemini"))
+            .ok_or_else(|| format!("{text:?} is no format: use openai, anthropic, gemini or http"))
     }
 }
 
@@ -86,6 +86,10 @@ pub struct Route {
     proxy: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     proxy_secret: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    allow: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    user: String,
 }
 
 fn trimmed(text: impl AsRef<str>) -> String {
@@ -109,6 +113,8 @@ impl From<Route> for v1::ModelRoute {
             ca: route.ca,
             proxy: trimmed(route.proxy),
             proxy_secret: trimmed(route.proxy_secret),
+            allow: route.allow.iter().map(trimmed).collect(),
+            user: trimmed(route.user),
         }
     }
 }
@@ -130,6 +136,8 @@ impl From<v1::ModelRoute> for Route {
             ca: route.ca,
             proxy: route.proxy,
             proxy_secret: route.proxy_secret,
+            allow: route.allow,
+            user: route.user,
         }
     }
 }
@@ -144,7 +152,9 @@ fn pairs(route: &v1::ModelRoute) -> String {
         ("key_header", route.key_header.clone()),
         ("proxy", route.proxy.clone()),
         ("proxy_secret", route.proxy_secret.clone()),
+        ("user", route.user.clone()),
     ];
+    facts.extend(route.allow.iter().map(|rule| ("allow", rule.clone())));
     for (key, list) in [("fallback", &route.fallback), ("allowed_models", &route.allowed_models)] {
         facts.extend(list.iter().map(|it| (key, it.clone())));
     }

@@ -19,7 +19,7 @@ use tonic::{
 };
 
 use super::models::{api_name, url_mistake};
-use crate::{error::invalid_field, v1};
+use crate::{error::invalid_field, request_rule::RequestRule, v1};
 
 /// Headers that describe one connection or the framing of a body. Only the node sets them.
 pub const TRANSPORT_HEADERS: [&str; 12] = [
@@ -58,6 +58,8 @@ pub(super) fn show(options: &RouteOptions) -> v1::ModelRoute {
         key_header: options.key_header,
         ca: options.ca,
         proxy: options.proxy,
+        allow: options.allow,
+        user: options.user,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
         ..v1::ModelRoute::default()
     }
@@ -86,6 +88,7 @@ fn check_lists(route: &v1::ModelRoute) -> Result<(), Mistake> {
     for (key, count, most) in [
         ("fallback", route.fallback.len(), ROUTE_FALLBACKS_MAX),
         ("allowed_models", route.allowed_models.len(), ROUTE_ENTRIES_MAX),
+        ("allow", route.allow.len(), ROUTE_ENTRIES_MAX),
         ("query", route.query.len(), ROUTE_ENTRIES_MAX),
         ("headers", route.headers.len() + route.secret_headers.len(), ROUTE_ENTRIES_MAX),
     ] {
@@ -101,6 +104,36 @@ fn check_lists(route: &v1::ModelRoute) -> Result<(), Mistake> {
     let seconds: u32 = route.timeout_seconds;
     let why: String = format!("is {seconds} s; at most {ROUTE_TIMEOUT_S_MAX} s are possible");
     require(seconds <= ROUTE_TIMEOUT_S_MAX, "timeout_seconds", why)
+}
+
+/// Checks the keys that only a plain route has, and those that it lacks.
+fn check_plain(route: &v1::ModelRoute) -> Result<(), Mistake> {
+    if route.api() != v1::model_route::Api::Http {
+        let why = "has an effect only with `api: http`: leave it out";
+        return require(route.allow.is_empty(), "allow", why).and(require(
+            route.user.is_empty(),
+            "user",
+            why,
+        ));
+    }
+    let why = "has no effect with `api: http`: leave it out";
+    require(route.fallback.is_empty(), "fallback", why)?;
+    require(route.timeout_seconds == 0, "timeout_seconds", why)?;
+    require(route.allowed_models.is_empty(), "allowed_models", why)?;
+    let form = "write methods and a path below `url`, like \"GET POST /repos/*/issues\" or \
+                \"GET /*\"; a * stands for whole segments";
+    require(!route.allow.is_empty(), "allow", format!("lets no request pass: {form}"))?;
+    for rule in &route.allow {
+        let is_valid = rule.len() <= ROUTE_TEXT_BYTES_MAX && RequestRule::parse(rule).is_some();
+        require(is_valid, "allow", format!("\"{rule:.80}\" is no rule: {form}"))?;
+    }
+    if route.user.is_empty() {
+        return Ok(());
+    }
+    let why = "must be one word without a colon: store the password in `secret`";
+    require(is_word(&route.user) && !route.user.contains(':'), "user", why)?;
+    let has_password = !route.secret.is_empty() && route.key_header.is_empty();
+    require(has_password, "user", "needs a password: state `secret`, and no `key_header`")
 }
 
 fn check_pairs(route: &v1::ModelRoute) -> Result<(), Mistake> {
@@ -164,6 +197,7 @@ fn secret_name(key: &'static str, name: &str) -> Result<SecretName, Mistake> {
 
 fn read(route: &v1::ModelRoute) -> Result<RouteOptions, Mistake> {
     check_lists(route)?;
+    check_plain(route)?;
     check_pairs(route)?;
     check_connection(route)?;
     let route: v1::ModelRoute = route.clone();
@@ -181,6 +215,8 @@ fn read(route: &v1::ModelRoute) -> Result<RouteOptions, Mistake> {
         key_header: route.key_header,
         ca: route.ca,
         proxy: route.proxy,
+        allow: route.allow,
+        user: route.user,
         proxy_secret: proxy_secret.map(|it| secret_name("proxy_secret", &it)).transpose()?,
     })
 }

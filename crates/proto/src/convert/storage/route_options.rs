@@ -19,6 +19,8 @@ pub(super) fn put(options: &RouteOptions) -> Option<wire::RouteOptions> {
         key_header: options.key_header,
         ca: options.ca,
         proxy: options.proxy,
+        allow: options.allow,
+        user: options.user,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
     })
 }
@@ -39,6 +41,8 @@ pub(super) fn get(options: Option<wire::RouteOptions>) -> Result<RouteOptions> {
         key_header: options.key_header,
         ca: options.ca,
         proxy: options.proxy,
+        allow: options.allow,
+        user: options.user,
         proxy_secret: proxy_secret.map(|it| parse("secret", &it)).transpose()?,
     })
 }

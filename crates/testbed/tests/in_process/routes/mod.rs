@@ -1,7 +1,9 @@
 //! Model routes pass requests on unchanged, fall back, and report their health.
 
 mod faults;
+mod guest_share;
 mod passing;
+mod plain;
 mod provider;
 
 use std::time::Duration;

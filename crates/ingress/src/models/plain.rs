@@ -1,0 +1,226 @@
+//! Passes a request on to any HTTP API, with a credential that the agent never has.
+//!
+//! # Guarantees
+//! - The credential goes only to the route's address, with a method and a path that a rule allows.
+//!   The node follows no redirect, so the agent's next request is checked like its first.
+//! - Bodies are streamed in both directions, and the log has no query, header or body.
+
+use std::time::Duration;
+
+use fleet_proto::request_rule::RequestRule;
+use fleet_types::limits::ROUTE_TIMEOUT_S_MAX;
+use futures::stream;
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode,
+    header::{self, HeaderName},
+    request::Parts,
+};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame, Incoming};
+use percent_encoding::percent_decode_str;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    Body, Entry, Error,
+    answer::{Refusal, error_text, whole},
+    attempt::why_unreachable,
+    faults::{Cause, Fault},
+    formats,
+    mask::Masks,
+    target::Target,
+};
+
+/// Beginning of the paths of plain routes.
+pub(super) const PREFIX: &str = "/routes/";
+
+/// Longest time until the answer begins, which includes the upload.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(ROUTE_TIMEOUT_S_MAX as u64);
+
+/// Headers of an answer that describe the connection, or that offer the agent a login of its own.
+const WITHHELD_HEADERS: [HeaderName; 8] = [
+    header::ACCEPT_RANGES,
+    header::ALT_SVC,
+    header::CONNECTION,
+    header::SET_COOKIE,
+    header::TRAILER,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    header::WWW_AUTHENTICATE,
+];
+
+/// Returns the request for the server, without its body, if a rule of the route allows it.
+pub(super) fn admit(target: &Target<'_>, head: &Parts, path: &str) -> Result<Request<()>, Refusal> {
+    let route = target.route;
+    let ruled_path = if path.is_empty() { "/" } else { path };
+    let mut rules = route.allow.iter().filter_map(|it| RequestRule::parse(it));
+    // Several web frameworks take the method from this parameter.
+    let names_method = formats::parameters(&head.uri)
+        .any(|(name, _)| percent_decode_str(name).decode_utf8_lossy() == "_method");
+    if names_method || !rules.any(|rule| rule.allows(head.method.as_str(), ruled_path)) {
+        let why = format!(
+            "route {} does not allow {} {ruled_path:.200}: it allows {}, without dot segments, \
+             doubled slashes or the parameter _method; an admin can extend `allow`",
+            target.subject.route,
+            head.method,
+            route.allow.join(", ")
+        );
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "request_not_allowed", why));
+    }
+    let base = target.base();
+    let base = if path.is_empty() { &base } else { base.trim_end_matches('/') };
+    let query = formats::query_with(&head.uri, &route.query, |_, _| true);
+    target
+        .request_to(head, &format!("{base}{path}{query}"))
+        .map_err(|why| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "route_unavailable", why))
+}
+
+/// Leads redirects and links that stay below the route's address back through the route.
+fn localise_links(headers: &mut HeaderMap, target: &Target<'_>, of_agent: &Parts) {
+    let Some(Ok(host)) = of_agent.headers.get(header::HOST).map(HeaderValue::to_str) else {
+        return;
+    };
+    let local = format!("http://{host}{PREFIX}{}", target.subject.route);
+    let base = target.base();
+    let base = base.trim_end_matches('/');
+    let origin: String = base.split('/').take(3).collect::<Vec<&str>>().join("/");
+    let localise = |url: &str| {
+        let lacks_origin = url.starts_with('/') && !url.starts_with("//");
+        let url = if lacks_origin { format!("{origin}{url}") } else { url.to_owned() };
+        match url.strip_prefix(base) {
+            Some(rest) if rest.is_empty() || rest.starts_with(['/', '?', '>']) => {
+                format!("{local}{rest}")
+            }
+            _ => url,
+        }
+    };
+    for (name, value) in headers.iter_mut() {
+        if (name == header::LOCATION || name == header::LINK)
+            && let Ok(text) = value.to_str()
+            && let Ok(new) = text.split('<').map(localise).collect::<Vec<_>>().join("<").parse()
+        {
+            *value = new;
+        }
+    }
+}
+
+/// Streams a body without the keys. An error breaks the agent's connection.
+fn masked(body: Incoming, masks: Masks) -> Body {
+    let frames = stream::try_unfold(Some((body, masks)), |rest| async {
+        let Some((mut body, mut masks)) = rest else { return Ok::<_, Error>(None) };
+        let frame = body.frame().await.transpose()?;
+        let is_last = frame.is_none();
+        let piece: Bytes = frame.and_then(|it| it.into_data().ok()).unwrap_or_default();
+        let passing = Frame::data(masks.pass(piece, is_last));
+        Ok(Some((passing, (!is_last).then_some((body, masks)))))
+    });
+    StreamBody::new(frames).boxed_unsync()
+}
+
+async fn answer_for_agent(
+    answer: Response<Incoming>,
+    target: &Target<'_>,
+    of_agent: &Parts,
+) -> Response<Body> {
+    let login = target.basic_login();
+    let keys: Vec<&str> = target.keys().into_iter().chain(login.as_deref()).collect();
+    let mut masks = Masks::new(&keys);
+    let (mut head, body) = answer.into_parts();
+    for name in WITHHELD_HEADERS {
+        head.headers.remove(name);
+    }
+    localise_links(&mut head.headers, target, of_agent);
+    for value in head.headers.values_mut() {
+        let text = masks.pass(Bytes::copy_from_slice(value.as_bytes()), true);
+        *value = HeaderValue::from_bytes(&text).expect("stars keep a header valid");
+    }
+    let mut response = Response::new(if head.status.as_u16() < 400 {
+        masked(body, masks)
+    } else {
+        head.headers.remove(header::CONTENT_LENGTH);
+        whole(masks.without_pieces(error_text(body).await))
+    });
+    *response.status_mut() = head.status;
+    *response.headers_mut() = head.headers;
+    response
+}
+
+impl Entry {
+    /// Returns the server's answer, or the fault in words that follow "the server".
+    async fn exchange(
+        &self,
+        target: &Target<'_>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Incoming>, String> {
+        let request = request.map(|body| body.map_err(Error::from).boxed_unsync());
+        let answer = timeout(ANSWER_TIMEOUT, self.upstream.send(request, target.connection()))
+            .await
+            .map_err(|_| format!("has not answered for {} s", ANSWER_TIMEOUT.as_secs()))?
+            .map_err(|error| why_unreachable(&error))?;
+        // The node could not find the key in a compressed answer.
+        if answer.headers().get_all(header::CONTENT_ENCODING).iter().any(|it| it != "identity") {
+            return Err("compresses its answer although it was asked not to".into());
+        }
+        Ok(answer)
+    }
+
+    /// Sends an admitted request, logs the call, and notes the health of the route.
+    pub(super) async fn pass_plain(
+        &self,
+        target: &Target<'_>,
+        of_agent: &Parts,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        let subject = &target.subject;
+        let mut line = LogLine::begin(target, of_agent);
+        let note = |cause, why: String| self.failures.note_fault(subject, &Fault::new(cause, why));
+        let response = match self.exchange(target, request).await {
+            Ok(answer) => {
+                match answer.status().as_u16() {
+                    401 => note(Cause::Account, "status 401".into()),
+                    status @ 502..=504 => note(Cause::Provider, format!("status {status}")),
+                    _ => self.failures.note_success(subject),
+                }
+                answer_for_agent(answer, target, of_agent).await
+            }
+            Err(why) => {
+                note(Cause::Provider, format!("the server {why}"));
+                let why = format!("the server of route {} {why}", subject.route);
+                Refusal::new(StatusCode::BAD_GATEWAY, "provider_failed", why).into_response()
+            }
+        };
+        line.end(response.status());
+        response
+    }
+}
+
+/// Logs a call when dropped, so that an agent cannot hide a call by hanging up.
+pub(super) struct LogLine<'a> {
+    target: &'a Target<'a>,
+    request: &'a Parts,
+    began: Instant,
+    /// 0 while the call has no answer.
+    status: u16,
+}
+
+impl<'a> LogLine<'a> {
+    pub(super) fn begin(target: &'a Target<'a>, request: &'a Parts) -> Self {
+        Self { target, request, began: Instant::now(), status: 0 }
+    }
+
+    pub(super) fn end(&mut self, status: StatusCode) {
+        self.status = status.as_u16();
+    }
+}
+
+impl Drop for LogLine<'_> {
+    fn drop(&mut self) {
+        tracing::info!(
+            agent = %self.target.subject.agent,
+            method = format!("{:.10}", self.request.method.as_str()),
+            path = format!("{:.200}", self.request.uri.path()),
+            status = self.status,
+            ms = self.began.elapsed().as_millis(),
+            "route call"
+        );
+    }
+}
