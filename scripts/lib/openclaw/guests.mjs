@@ -181,6 +181,14 @@ const SCENES = {
     gateway.setTrouble();
     await awaitTexts();
   },
+  async share() {
+    host.isShareTiny = true;
+    await ask("hello", HELLO);
+    await ask("too dear", APOLOGY);
+    await ask("too dear");
+    host.isShareTiny = false;
+    await ask("again", HELLO);
+  },
   async "cut-and-limit"() {
     const release = gateway.holdModel();
     write("hello", HELLO);

@@ -53,7 +53,13 @@ export class Host extends EventEmitter {
   child;
   /** @type {Promise<unknown>} */
   #exit;
-  #url = serve(async (_, response) => {
+  /** While true, one turn uses up a guest's share of the budget. */
+  isShareTiny = false;
+  #url = serve(async ({ url }, response) => {
+    if (url.startsWith("/budget/guest")) {
+      response.end(JSON.stringify({ spent: this.isShareTiny && /input=[1-9]/.test(url) }));
+      return;
+    }
     this.emit("asked");
     this.takeCopy();
     this.emit("copied");

@@ -49,6 +49,12 @@ const SILENT_AFTER: Duration = Duration::from_secs(30);
 /// Time for which an answer counts as recent.
 const ANSWER_REMEMBERED: Duration = Duration::from_secs(3_600);
 
+/// Number of guests who can spend a daily budget together.
+const GUEST_SHARES_OF_DAY: u64 = 5;
+
+/// The same for a monthly budget. A month has fewer days, so one guest never spends all of it.
+const GUEST_SHARES_OF_MONTH: u64 = 50;
+
 const MINUTE: Duration = Duration::from_secs(60);
 
 type Routes = watch::Receiver<Option<Arc<SetRoutesRequest>>>;
@@ -265,6 +271,31 @@ impl Budgets {
             Budget { is_fleet, is_monthly, is_money, limit, used }
         });
         budgets.collect()
+    }
+
+    /// Returns whether the usage of one guest on one day has reached the share of any budget.
+    ///
+    /// A spent budget silences nobody, because each refused turn gets the bot's apology.
+    pub(super) fn is_guest_share_spent(
+        &self,
+        agent: &AgentId,
+        model: &str,
+        used: TokenCounts,
+    ) -> bool {
+        let routes = self.routes.borrow().clone().unwrap_or_default();
+        let Some(fleet) = routes.fleets.get(agent.fleet.as_str()) else { return false };
+        let Some(own) = fleet.agents.get(agent.agent.as_str()) else { return false };
+        let sent = Day(routes.day);
+        let mut budgets = self.budgets(own, sent, agent, false);
+        budgets.extend(fleet.allowance.iter().flat_map(|it| self.budgets(it, sent, agent, true)));
+        let prices = parse_prices(&fleet.prices).unwrap_or_default();
+        let costs = fleet.routes.keys().map(|route| used.priced(prices.of(route, model)).cost);
+        let cost = costs.max().unwrap_or(0);
+        let is_share_spent = |it: &Budget| {
+            let shares = if it.is_monthly { GUEST_SHARES_OF_MONTH } else { GUEST_SHARES_OF_DAY };
+            (if it.is_money { cost } else { used.tokens() }) >= it.limit.div_ceil(shares)
+        };
+        budgets.iter().all(|it| it.used < it.limit) && budgets.iter().any(is_share_spent)
     }
 
     /// Adds the expected size of the answer to the facts of a call.
