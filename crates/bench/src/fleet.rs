@@ -55,7 +55,7 @@ pub(crate) fn address(node: u16, listener: u16) -> String {
 pub(crate) async fn status(api: &Channel) -> Result<ClusterStatus> {
     let mut client =
         ClusterServiceClient::new(api.clone()).max_decoding_message_size(4 * MESSAGE_BYTES_MAX);
-    let answer = client.get_cluster_status(GetClusterStatusRequest {}).await?;
+    let answer = client.get_cluster_status(GetClusterStatusRequest { all_hints: true }).await?;
     answer.into_inner().status.context("a status")
 }
 

@@ -78,7 +78,7 @@ fn folded(status: ClusterStatus) -> ClusterStatus {
 }
 
 pub(crate) async fn status(client: &Client) -> Outcome {
-    let request = GetClusterStatusRequest {};
+    let request = GetClusterStatusRequest { all_hints: true };
     let answer = call!(client.call, ClusterServiceClient::get_cluster_status, request).await?;
     let mut status = to_json("fleet.v1.ClusterStatus", &folded(answer.status.unwrap_or_default()));
     let nodes = status["nodes"].as_array_mut().into_iter().flatten();

@@ -148,7 +148,7 @@ fn a_sick_leader_hands_over_and_the_next_leader_knows_its_condition() {
         bed.join(Role::Voter).await;
         bed.node(1).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
         within_a_minute("another leader", async || {
-            let request = fleet_proto::v1::GetClusterStatusRequest {};
+            let request = fleet_proto::v1::GetClusterStatusRequest { all_hints: true };
             let answer = ClusterServiceClient::new(bed.admin()).get_cluster_status(request).await;
             let status = answer.ok().and_then(|it| it.into_inner().status);
             status.is_some_and(|it| it.leader != bed.node(1).name())

@@ -22,7 +22,7 @@ pub async fn pass(seconds: u64) {
 
 async fn status(bed: &Testbed) -> ClusterStatus {
     let mut client = ClusterServiceClient::new(bed.admin());
-    let answer = client.get_cluster_status(v1::GetClusterStatusRequest {}).await;
+    let answer = client.get_cluster_status(v1::GetClusterStatusRequest { all_hints: true }).await;
     answer.unwrap().into_inner().status.unwrap()
 }
 
@@ -115,7 +115,7 @@ fn an_answer_is_bounded_and_a_notifier_hears_of_every_agent() {
 
         let token = bed.grant("customer", GrantRole::Viewer, &["small"]).await;
         let mut client = ClusterServiceClient::new(bed.node(1).with_token(&token));
-        let own = client.get_cluster_status(v1::GetClusterStatusRequest {}).await.unwrap();
+        let own = client.get_cluster_status(v1::GetClusterStatusRequest { all_hints: true }).await.unwrap();
         let own = own.into_inner().status.unwrap();
         assert_eq!((&own.problems[..], own.unlisted_problems.len()), (&whole.problems[99..100], 0));
     });
