@@ -87,6 +87,9 @@ def stored_counts() -> None:
     admission.today = lambda: "2026-12-30"
     assert channel.is_allowed("7|renamed")
     guest = admission.guest_of("telegram", 7)
+    assert admission.counts().tokens[guest]["input"] == 5
+    assert not make("telegram", "8").is_allowed("8")
+    assert admission.controls().taken_over == {"telegram:9": "telegram:9"}
     assert [admission.counts().take(guest) for _ in range(3)] == [True, True, False]
 
 

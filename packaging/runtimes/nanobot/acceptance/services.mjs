@@ -21,6 +21,7 @@ const bot = new TelegramBot();
 const seen = { texts: [], turns: [], chats: {} };
 /** @type {("model" | "copy")[]} */
 let held = [];
+let isShareTiny = false;
 bot.on("text", (customer, text) => {
   seen.texts.push(text);
   (seen.chats[customer] ??= []).push(text);
@@ -65,6 +66,7 @@ async function think(request, response) {
 /** @type {(order: any) => object} */
 function control(order) {
   held = order.hold ?? held;
+  isShareTiny = order.tiny_share ?? isShareTiny;
   if ("trouble" in order) bot.troubles.set(order.trouble);
   if (order.blocks) bot.blockedBy.add(order.customer);
   if (order.text) bot.write(order.customer, order.text);
@@ -89,6 +91,8 @@ async function serve(request, response) {
   } else if (request.url === "/home/sync") {
     await released("copy");
     response.end(JSON.stringify({ copied: true }));
+  } else if (request.url.startsWith("/budget/guest")) {
+    response.end(JSON.stringify({ spent: isShareTiny && parameters.input > 0 }));
   } else if (request.url.includes("/whoami")) {
     response.writeHead(200, { "content-type": "application/json" });
     response.end(JSON.stringify({ user_id: "@bot:shop.test", device_id: "FOUND" }));
