@@ -122,7 +122,8 @@ pub(crate) fn name_limits(
     {
         note(format!("fleet {fleet} is to have: {new}"));
     }
-    for (name, route) in stated.models.iter().filter(|_| stated.bounds.is_some()) {
+    let with_models = stated.models.iter().filter(|it| it.1.api() != v1::model_route::Api::Http);
+    for (name, route) in with_models.filter(|_| stated.bounds.is_some()) {
         if route.allowed_models.is_empty() || route.allowed_models.iter().any(|it| it == "*") {
             note(format!(
                 "warning: fleet {fleet} has bounds, but its agents and their guests may choose the \
