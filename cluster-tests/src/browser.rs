@@ -110,10 +110,28 @@ impl Browser {
 
     /// Waits until the page shows a text.
     pub fn wait_for(&mut self, text: &str) {
-        until(self.patience, &format!("{text:?} on the page"), || {
-            let shown = self.value("document.body.innerText");
-            assert_eq!(self.errors, Vec::<String>::new());
-            shown.as_str()?.contains(text).then_some(())
+        until(self.patience, &format!("{text:?} on the page"), || self.shows(text).then_some(()));
+    }
+
+    /// Returns true if the page shows a text now.
+    pub fn shows(&mut self, text: &str) -> bool {
+        let shown = self.value("document.body.innerText");
+        assert_eq!(self.errors, Vec::<String>::new());
+        shown.as_str().is_some_and(|it| it.contains(text))
+    }
+
+    /// Waits for a visible field with this label, and gives the field a value.
+    pub fn fill(&mut self, label: &str, value: &str) {
+        let fill = format!(
+            "[...document.querySelectorAll('.field:enabled')].some((it) => {{
+               const label = it.ariaLabel ?? it.labels[0].firstChild.textContent;
+               if (label !== {label:?} || !it.checkVisibility()) return false;
+               it.value = {value:?};
+               return ['input', 'change'].every((name) => it.dispatchEvent(new Event(name)));
+             }})"
+        );
+        until(self.patience, &format!("the field {label:?}"), || {
+            (self.value(&fill) == true).then_some(())
         });
     }
 

@@ -40,6 +40,8 @@ fleets:
     models: {main: {api: openai, url: "PROVIDER", secret: provider}}
     prices: {main/m: {call: 4.20}}
     cost_per_month: 50
+    currency: EUR
+    contact: help@bots.test
     agents: {desk: {runtime: hosted}}
   birch:
     agents: {orders: {runtime: quiet, config: {channels: {email: {enabled: true}}}}}
@@ -89,7 +91,7 @@ fn link(cluster: &Cluster, name: &str, role: &str, fleet: &str) -> String {
     cluster.ok(&grant).trim().into()
 }
 
-fn phone(cluster: &Cluster, link: &str) -> Browser {
+pub fn phone(cluster: &Cluster, link: &str) -> Browser {
     let mut browser = Browser::start(cluster, &["--ignore-certificate-errors"]);
     browser.look(390, 844, "light");
     browser.open(link);
@@ -112,8 +114,32 @@ fn two_shops() -> (Cluster, Provider) {
 }
 
 fn chat(browser: &mut Browser, text: &str) {
-    browser.value(&format!("document.querySelector('textarea').value = {text:?}"));
+    browser.fill("Message", text);
     browser.click("Send");
+}
+
+fn assert_markdown_is_safe_and_survives_a_reload(browser: &mut Browser) {
+    chat(
+        browser,
+        "**Bold** [a](javascript:alert(1)) [b](/logout) ![menu](https://menu.test/a.png)",
+    );
+    let shown = "Bold a b menu (menu.test)";
+    browser.wait_for(shown);
+    browser.value("document.body.replaceChildren(); location.reload()");
+    browser.wait_for(shown);
+    let tags =
+        "[...document.querySelectorAll('.markdown :not(p)')].map((it) => it.href ?? it.localName)";
+    assert_eq!(browser.value(tags), json!(["strong", "https://menu.test/a.png", "bdi"]));
+}
+
+fn assert_refusals_are_explained(cluster: &Cluster, browser: &mut Browser) {
+    browser.open(&format!("{URL}/#fleets/birch"));
+    browser.wait_for("Not available");
+    browser.click("Go to the first screen");
+    cluster.ok(&["fleet", "update", "cedar", "--cost-per-month=4"]);
+    browser.wait_for("The budget is used up until ");
+    browser.wait_for("ask help@bots.test");
+    browser.inspect("owner-budget");
 }
 
 /// Opens the QR code, lets it change, and returns the texts of both codes.
@@ -202,13 +228,13 @@ fn assert_rights_hold(cluster: &Cluster, owner: &str) {
 /// Checks the heading for an agent with a condition, a channel, and a critical problem.
 fn assert_verdicts(browser: &mut Browser) {
     for (condition, channel, reason, subject, verdict) in [
-        ("serving", "connected", "BUDGET_SPENT", "fleets/ced", "Customers are served"),
-        ("budget-spent", "connected", "", "", "Customers are not served"),
-        ("message-unanswered", "connected", "", "", "Some customers may get no answer"),
-        ("serving", "connected", "OF_A_LATER_RELEASE", DESK, "Some customers may get no answer"),
+        ("serving", "connected", "BUDGET_SPENT", "fleets/ced", "Guests are served"),
+        ("budget-spent", "connected", "", "", "Guests are not served"),
+        ("message-unanswered", "connected", "", "", "Some guests may get no answer"),
+        ("serving", "connected", "OF_A_LATER_RELEASE", DESK, "Some guests may get no answer"),
         ("serving", "not-watched", "", "", "Up and running"),
         ("channel-connecting", "connecting", "", "", "Getting ready"),
-        ("unknown", "connected", "AGENT_NOT_SERVING", DESK, "Customers are not served"),
+        ("unknown", "connected", "AGENT_NOT_SERVING", DESK, "Guests are not served"),
     ] {
         let agent = json!({"name": DESK, "reason": condition, "shouldRun": true, "channels": [{"state": channel}]});
         let problem = json!({"reason": reason, "subject": subject, "severity": "critical"});
@@ -243,7 +269,7 @@ fn two_owners_look_after_their_own_bots() {
     let marias = link(&cluster, "maria", "owner", "cedar");
     let mut maria = phone(&cluster, &marias);
     let mut ben = phone(&cluster, &link(&cluster, "ben", "owner", "birch"));
-    maria.wait_for("Customers are not served");
+    maria.wait_for("Guests are not served");
     ben.wait_for("Email is not watched");
     assert_eq!(maria.value("document.cookie + localStorage.length + location.hash"), "0");
     assert_eq!(ben.value("/cedar|desk|served/.test(document.body.innerText)"), false);
@@ -262,12 +288,13 @@ fn two_owners_look_after_their_own_bots() {
     maria.wait_for(&format!("echo: Message from maria:\n{MARKUP}"));
     assert_eq!(maria.value("parts.includes('echo: ')"), true);
     maria.inspect("owner-agent");
+    assert_markdown_is_safe_and_survives_a_reload(&mut maria);
 
     models::call(&cluster, "cedar/desk", "main/chat/completions", "m", false);
     cluster.ok(&["task", "submit", "cedar/desk", "--wait", MARKUP]);
     maria.click("cedar");
     maria.click("Done");
-    for text in ["Customers are served", "4.20 of 50.00", "echo: ", MARKUP] {
+    for text in ["Guests are served", "€4.20", "8 % of €50.00", "echo: ", MARKUP] {
         maria.wait_for(text);
     }
     maria.inspect("owner-fleet");
@@ -276,9 +303,11 @@ fn two_owners_look_after_their_own_bots() {
     drop(web);
     maria.wait_for("The state is unknown");
     let _web = serve(&cluster, grant(&cluster, "page", &["--role=viewer", "--fleet=no-fleet"]));
-    maria.wait_for("Customers are served");
+    maria.wait_for("Guests are served");
+    assert_refusals_are_explained(&cluster, &mut maria);
     cluster.ok(&["access", "revoke", "maria"]);
     maria.wait_for("Your access was revoked");
+    assert_eq!(maria.value("Object.keys(sessionStorage)"), json!(["place"]));
     assert_eq!(maria.value("/cedar|desk/.test(document.title + document.body.innerHTML)"), false);
     ["orders", "Restart", "Restart now"].into_iter().for_each(|step| ben.click(step));
     until(30, "the restart", || cluster.ok(&["audit", "-o", "json"]).find("RestartAgent"));
@@ -317,14 +346,14 @@ fn slow_an_owner_links_whatsapp_to_a_real_gateway() {
     assert_eq!(cedar.whatsapp("scan", &code), "linked");
     maria.wait_for("WhatsApp is linked");
     maria.click("Close");
-    maria.wait_for("Serving customers");
+    maria.wait_for("Serving guests");
     cedar.let_a_stranger_write();
     admit(&mut maria);
     assert!(cedar.whatsapp("customer", "question one").contains("question one"));
     maria.look(390, 844, "dark");
     maria.inspect("gateway-agent");
     maria.click("cedar");
-    maria.wait_for("Customers are served");
+    maria.wait_for("Guests are served");
     maria.inspect("gateway-fleet");
     cluster.ok(&["access", "revoke", "maria"]);
     maria.wait_for("Your access was revoked");
