@@ -91,7 +91,9 @@ impl Observer {
 
     fn status(&self) -> Option<ClusterStatus> {
         let get = |link: Link| async {
-            ClusterServiceClient::new(link).get_cluster_status(GetClusterStatusRequest { all_hints: true }).await
+            ClusterServiceClient::new(link)
+                .get_cluster_status(GetClusterStatusRequest { all_hints: true })
+                .await
         };
         self.call(get).ok()?.status
     }

@@ -115,7 +115,10 @@ fn an_answer_is_bounded_and_a_notifier_hears_of_every_agent() {
 
         let token = bed.grant("customer", GrantRole::Viewer, &["small"]).await;
         let mut client = ClusterServiceClient::new(bed.node(1).with_token(&token));
-        let own = client.get_cluster_status(v1::GetClusterStatusRequest { all_hints: true }).await.unwrap();
+        let own = client
+            .get_cluster_status(v1::GetClusterStatusRequest { all_hints: true })
+            .await
+            .unwrap();
         let own = own.into_inner().status.unwrap();
         assert_eq!((&own.problems[..], own.unlisted_problems.len()), (&whole.problems[99..100], 0));
     });
