@@ -68,7 +68,9 @@ function guestControls(name, refresh, showErasure) {
     if (!await askFirst("Erase this guest?", effect, "Erase now")) return;
     showErasure((await call("ConversationService/EraseGuest", request)).remains);
   }));
-  const part = section("This guest", element("div.actions", save, block, unblock, erase), outcome);
+  const obstacle = element("p.dim", "Only a running bot can block or erase a guest.");
+  const actions = element("div.actions", save, block, unblock, erase);
+  const part = section("This guest", obstacle, actions, outcome);
   return {
     part,
     update({ guest, channel, blocked }, canChange) {
@@ -78,6 +80,7 @@ function guestControls(name, refresh, showErasure) {
       block.hidden = !canChange || channel === "api" || blocked;
       unblock.hidden = !canChange || !blocked;
       erase.hidden = !canChange;
+      obstacle.hidden = canChange;
     },
   };
 }

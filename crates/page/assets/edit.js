@@ -81,7 +81,7 @@ function botFields(bot) {
 }
 
 /** @type {(bot: Api.BotForm, shouldRun: boolean) => [look: string, words: string]} */
-function changeStanding({ changeState, changeMessage, undone }, shouldRun) {
+function changeStanding({ changeState, changeMessage, undone, channels }, shouldRun) {
   const subject = undone ? "The undo" : "Your edit";
   if (changeState === "STATE_STOPPED") {
     // The cluster's message may name nodes.
@@ -89,6 +89,9 @@ function changeStanding({ changeState, changeMessage, undone }, shouldRun) {
     return ["parked", `${subject} failed, so the bot keeps its previous settings. ${advice}`];
   }
   if (changeState === "STATE_RUNNING") {
+    if (Object.values(channels).some((it) => Object.values(it.credentials).includes(false))) {
+      return ["waiting", `${subject} is saved, and waits for the missing token.`];
+    }
     return ["starting", `${subject} is being tried. The bot restarts at a quiet moment.`];
   }
   if (changeState !== "STATE_DONE") return ["stopped", `${subject} was halted or replaced.`];

@@ -19,13 +19,13 @@ export const copyWarnings = new Map();
 function secretsCard(fleet, refresh) {
   const forms = element("div.stack");
   const note = element("p.outcome.dim");
-  const card = section("Missing secrets", forms, note);
+  const card = section("Secrets", forms, note);
   /** @type {Set<string>} A form stays after its use, so that a typo can be corrected. */
   const offered = new Set();
   /** @type {(id: string) => HTMLElement} */
   const secretForm = (id) => {
     const input = element("input.field", SECRET, { required: "" });
-    return form(labelled(id, input), `Store ${id}`, async () => {
+    return form(labelled(id, input, "The fleet needs this secret."), `Store ${id}`, async () => {
       const request = { name: `${fleet}/secrets/${id}`, value: input.value.trim() };
       const { routeTrials } = await change("SecretService/SetSecret", request);
       input.value = "";
