@@ -105,7 +105,8 @@ fn the_page_calls_no_agent_ready_without_a_majority() {
     let mut browser = Browser::start(&cluster, &[]);
     browser.open(&link);
     browser.wait_for("1 agent is ready");
-    let assert_explained = |browser: &mut Browser, silent: &str| {
+    let assert_explained = |browser: &mut Browser| {
+        let silent = "n1 (10.87.0.1:7400), n2 (10.87.0.2:7400)";
         for text in ["Strict agents have stopped", silent, "fleet-cluster recover"] {
             browser.wait_for(text);
         }
@@ -114,11 +115,11 @@ fn the_page_calls_no_agent_ready_without_a_majority() {
     };
 
     (1..=2).for_each(|host| cluster.power_off(host));
-    assert_explained(&mut browser, "n1 (10.87.0.1:7400), n2 (10.87.0.2:7400)");
+    assert_explained(&mut browser);
     inspect(&mut browser, "no-majority");
     let (_late, link) = serve_page(&cluster, &cluster.context());
     browser.open(&link);
-    assert_explained(&mut browser, "10.87.0.1:7400, 10.87.0.2:7400");
+    assert_explained(&mut browser);
     let top = cluster.cli(&["top", "--connect-timeout", "1"]);
     assert!(top.code == 3 && top.err.contains("Strict agents have stopped"), "{top:?}");
 
