@@ -210,7 +210,8 @@ fn any_history_leaves_a_sound_state() {
     }
     // Tasks need placed agents, so these histories begin with some.
     let start = vec![
-        Step::Register { node: 0, ports: 255 },
+        // With a multiple of 3, the new node would claim an earlier epoch, and be refused.
+        Step::Register { node: 0, ports: 257 },
         Step::Fleet { name: 0 },
         Step::Agents { fleet: 0, first: 0, count: 4, order: 0, key: None },
     ];
