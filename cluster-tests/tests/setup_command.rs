@@ -4,7 +4,10 @@ use std::{fs, thread};
 
 use cluster_tests::{CALM, Cluster, Said, host_of, until};
 
-use crate::models::{assert_answer, call, shell};
+use crate::{
+    backup_target::{create, restic},
+    models::{assert_answer, call, shell},
+};
 
 const TIMERS: &str = "change_trial_ms = 500, home_copy_pause_ms = 500";
 
@@ -78,6 +81,8 @@ fn a_failed_setup_is_put_back_and_a_new_node_repeats_a_good_one() {
     assert_eq!(answer(), "first 2");
     assert_said(&apply("if"), 1, "syntax error");
     assert_eq!(answer(), "first 3", "the way back needs no further run");
+    assert_said(&apply("if"), 1, "syntax error");
+    assert_eq!(answer(), "first 3");
     assert_said(&apply("echo second"), 0, "");
     assert_eq!(answer(), "second 4");
     fs::remove_file(shared.join("online")).unwrap();
@@ -143,4 +148,18 @@ fn a_server_has_its_start_timeout_and_its_route_waits() {
     let late = cluster.cli(&["agent", "update", "f/a", &probe("1s")]);
     assert_said(&late, 1, "not ready within 1 s");
     assert_said(&late, 1, "probe.start_timeout_s");
+}
+
+#[test]
+fn slow_a_backup_lacks_the_result_and_a_restore_makes_it_again() {
+    let cluster = Cluster::formed(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    create(&cluster, "f/a", &["--setup=echo made >$FLEET_SETUP_DIR/library"]);
+    let folder = cluster.shared().join("backups");
+    fs::create_dir(&folder).unwrap();
+    let password = cluster.ok(&["backup", "to", folder.to_str().unwrap()]);
+    let found = restic(&folder, password.trim(), &["find", "--no-lock", "memory", "library"]);
+    assert!(found.contains("memory") && !found.contains("library"), "{found}");
+    cluster.ok(&["backup", "restore", "f/a"]);
+    assert_eq!(shell(&cluster, "f/a", "cat $FLEET_SETUP_DIR/library").out, "made\n");
 }
