@@ -135,9 +135,9 @@ fn describe(shown: &GetDomainResponse) -> String {
         ("authority", domain.acme_directory.clone()),
         ("next order", next.unwrap_or_default()),
         ("failure", shown.failure.clone()),
-        ("login provider", provider.issuer),
+        ("login at", provider.issuer),
         ("client", provider.client_id),
-        ("redirect address", redirect.unwrap_or_default()),
+        ("redirect", redirect.unwrap_or_default()),
         ("session", session.unwrap_or_default()),
     ])
 }
