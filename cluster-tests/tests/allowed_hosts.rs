@@ -148,6 +148,17 @@ fn programs_reach_only_the_allowed_hosts() {
     assert!(shell(&cluster, "f/a", no_agent).out.contains("only agents with allowed_hosts"));
 }
 
+#[test]
+fn a_failed_setup_runs_again_when_its_host_is_allowed() {
+    let (cluster, _internet) = with_hosts("");
+    let setup = "--setup=curl -fsS https://www.allowed.test";
+    let create = ["agent", "create", "f/a", "--runtime=exec", setup, "--", "sleep", "infinity"];
+    let said = cluster.cli(&create);
+    assert!(said.err.contains("allowed_hosts lacks www.allowed.test"), "{said:?}");
+    follow_advice(&cluster, "refused      www.allowed.test");
+    cluster.wait_ready("f/a", 1, 30);
+}
+
 /// Starts an agent that holds a tunnel. Returns a function that lets the agent send a word.
 fn hold_tunnel(cluster: &Cluster) -> impl Fn(&str) + use<> {
     let shared = cluster.shared();

@@ -4,7 +4,7 @@ use fleet_definition::versions::NONE;
 use fleet_process::{Child, LAUNCH_FAILED};
 use fleet_proto::{
     host::{Observation, observation::Update},
-    v1::agent::State as Reported,
+    v1::{agent::State as Reported, refused_host::Reason},
 };
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{HINDERED, State};
@@ -48,7 +48,7 @@ impl Task {
             message = format!("goes on with its previous configuration: {refusal}");
         }
         if self.life.at_rest() || self.life.state() == State::BackingOff {
-            message = self.explained(message);
+            message = self.with_refused_host(self.explained(message));
         }
         let verdict = self.customers.verdict().filter(|_| update != Update::Refused);
         let (update, refusal) = verdict.unwrap_or((update, refusal));
@@ -91,6 +91,16 @@ impl Task {
     fn running_version(&self) -> String {
         let version = self.version.as_ref().filter(|version| *version != NONE);
         version.filter(|_| self.child.is_some()).cloned().unwrap_or_default()
+    }
+
+    /// Adds the latest refused host to a failure, because programs such as pip hide the refusal.
+    fn with_refused_host(&self, message: String) -> String {
+        let known = self.node.observed.of(&self.id).filter(|_| self.life.state() != State::Stopped);
+        let mut hosts = known.iter().flat_map(|it| &it.refused_hosts);
+        match hosts.rfind(|it| matches!(it.reason(), Reason::NotListed | Reason::PrivateAddress)) {
+            Some(host) => format!("{message}; allowed_hosts lacks {}", host.missing_entry),
+            None => message,
+        }
     }
 
     /// Replaces the exit code of a failed launcher with its last message.

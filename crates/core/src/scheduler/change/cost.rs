@@ -66,6 +66,12 @@ pub(super) fn cost_in_place(
     if contents.needs_restart(&old.spec, &new.spec) || new.settings.restart > old.settings.restart {
         return Cost::Restart;
     }
+    // A refused host may be the reason why the agent or its setup has failed.
+    if old.spec.allowed_hosts != new.spec.allowed_hosts
+        && matches!(hosts.report(agent), Report::Parked(_))
+    {
+        return Cost::Restart;
+    }
     let must_read = old.spec.differs_at(&new.spec, FieldCost::Reload)
         || old.settings.config != new.settings.config
         || old.settings.secrets_of(&old.spec) != new.settings.secrets_of(&new.spec);
