@@ -8,6 +8,7 @@ import asyncio
 import pkgutil
 import socketserver
 import sys
+import tempfile
 import threading
 import time
 from pathlib import Path
@@ -46,6 +47,19 @@ def images(gateway: Gateway) -> None:
 def outcome(gateway: Gateway) -> None:
     _, end = gateway.chat("Q2 never finish")
     expect("tool calls" in end.get("failure_message", ""), f"a failed turn, not {end}")
+
+
+async def crowd_the_sessions() -> None:
+    """Reads 300 sessions at once. The turns of so many guests would take 40 processor seconds."""
+    pkgutil.resolve_name("fleet_inbox:apply")()
+    manager = pkgutil.resolve_name("nanobot.session.manager:SessionManager")
+    with tempfile.TemporaryDirectory() as name:
+        state = manager(Path(name, "workspace"), sessions_root=Path(name, "sessions")).state
+        reads = (state.read(f"telegram:{guest}") for guest in range(300))
+        results = await asyncio.gather(*reads, return_exceptions=True)
+        await state.aclose()
+    errors = [it for it in results if isinstance(it, Exception)]
+    expect(not errors, f"that a crowd waits for its sessions, not {errors[:1]}")
 
 
 def inbox(gateway: Gateway) -> None:
@@ -144,6 +158,11 @@ def main() -> None:
                     scene(gateway)
             except Failure as failure:
                 lost[scene.__name__] = str(failure)
+    if "guests" not in lost:
+        try:
+            asyncio.run(crowd_the_sessions())
+        except Exception as error:  # noqa: BLE001
+            lost["inbox"] = repr(error)
     if (INSTALLATION / WITHOUT_GUESTS).exists():
         lost.pop("guests", None)
     for part, reason in lost.items():

@@ -6,18 +6,21 @@ a message is in HOME until its answer is (`fleet_questions`), and the answer unt
 it (`fleet_outbox`). The module of a channel holds back the acknowledgement until HOME has a copy.
 """
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from fleet_outbox import is_event
 from fleet_patch import Function, find, replaces, require_attributes, with_channel
-from fleet_questions import ENDS, Inbox, TurnEnded
+from fleet_questions import ENDS, STORED_MAX, Inbox, TurnEnded
 from fleet_service import WATCHED
 
 MANAGER: str = "nanobot.channels.manager:ChannelManager"
 AGENT: str = "nanobot.agent.loop:AgentLoop"
 # The node is the caller of this channel, and repeats its own messages.
 OWN_CHANNEL: str = "websocket"
+# The inbox limits the turns, and each turn has only a few open operations on its session.
+SESSION_OPERATIONS_MAX: int = 16 * STORED_MAX
 
 # Set before the first channel starts.
 opened: Inbox | None = None
@@ -45,8 +48,20 @@ def apply() -> None:
     follow_start()
     follow_turns()
     follow_answers()
+    # nanobot 0.3 has no such queue.
+    with suppress(ImportError, AttributeError):
+        widen_session_queue()
     for name in (*WATCHED, "whatsapp"):
         with_channel(name, "guard")
+
+
+def widen_session_queue() -> None:
+    """nanobot fails a turn if 64 operations on sessions wait already."""
+
+    @replaces("nanobot.session.state:SessionState", "__init__")
+    def make_state(original: Function, state: Any, *args: Any) -> None:
+        original(state, *args)
+        state._capacity = SESSION_OPERATIONS_MAX
 
 
 def follow_start() -> None:
