@@ -87,7 +87,23 @@ def answer_and_hand_back(gateway: Gateway, text: str) -> None:
     order(gateway, "hand_back", conversation=CHAT)
 
 
+def try_undelivered(gateway: Gateway) -> None:
+    """Adds an answer that waits, and that Telegram then refuses, to the delivered one."""
+
+    def marks() -> list[str]:
+        messages = ask(gateway, "read", conversation=CHAT)["messages"]
+        return [it.get("undelivered", "") for it in messages if it["author"] == "owner"]
+
+    order(gateway, "take_over", conversation=CHAT)
+    gateway.services(trouble="429")
+    order(gateway, "answer", conversation=CHAT, text=WORDS, request_id="2")
+    expect(marks() == ["", "waiting"], "a mark on the waiting answer")
+    gateway.services(trouble=None, customer=GUEST, blocks=True)
+    gateway.until("a mark on the refused answer", lambda: marks() == ["", "failed"])
+
+
 def erase(gateway: Gateway) -> None:
+    expect("error" in ask(gateway, "erase", guest="telegarm:80"), "no erasure with a typo")
     expect(files_with(gateway, WORDS), "the guest's words in HOME")
     reply = ask(gateway, "erase", guest=CHAT)
     expect(reply.get("erased") == 1, f"one erased conversation, not {reply}")

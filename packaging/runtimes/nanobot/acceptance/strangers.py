@@ -100,6 +100,18 @@ def try_share(visit: Visit) -> None:
     visit.ask(55, "Q58", "A58")
 
 
+def try_contact(visit: Visit) -> None:
+    message = {
+        "message_id": 1,
+        "date": 1,
+        "chat": {"id": 59, "type": "private"},
+        "from": {"id": 59, "is_bot": False, "first_name": "Bo"},
+        "contact": {"first_name": "Q59", "phone_number": "+15550159"},
+    }
+    visit.gateway.services(update={"message": message})
+    expect("+15550159" in visit.read(59, "A59"), "that the model reads a shared contact")
+
+
 def try_admission(visit: Visit) -> None:
     gateway = visit.gateway
     gateway.services(customer=60, text="/start")
@@ -128,6 +140,7 @@ def try_owner(visit: Visit) -> None:
     found = visit.ask(owners.GUEST, "Q84", "A84")
     expect("Q83" in found and "by Maria" in found, "that the model reads the takeover")
     visit.settle()
+    owners.try_undelivered(gateway)
     owners.erase(gateway)
     owners.order(gateway, "unblock", guest="telegram:11")
     visit.ask(11, "Q85", "A85")
@@ -150,6 +163,7 @@ def guests(gateway: Gateway) -> None:
         owners.try_reading(gateway)
         try_texts(visit)
         try_share(visit)
+        try_contact(visit)
         visit.ask(12, "Q50", APOLOGY)
         owners.take_over_during_a_turn(gateway)
         owners.order(gateway, "block", guest="telegram:11")

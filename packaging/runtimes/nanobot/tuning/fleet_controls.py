@@ -42,6 +42,7 @@ QUEUE_PAUSE_S: float = 0.01
 RETENTION_PAUSE_S: float = 3600
 # New messages wait while the retention deletes this many sessions.
 RETENTION_BATCH: int = 200
+NO_CHANNEL: str = "it has no such channel: copy the guest from `conversation list`"
 ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
 THREAD_KEYS: tuple[str, ...] = ("message_thread_id", "thread_root_event_id", "subject")
 # A channel types until it sends an answer. These methods end that, with their further arguments.
@@ -191,6 +192,7 @@ async def answer(request: Json) -> None:
         route = found.route | {"force_send": True}
         message = make(found.channel, found.chat, request["text"], metadata=route)
         services[found.channel].resume(channel, message)
+        inbox().outbox.set_unsent([*inbox().outbox.unsent, key])
         inbox().outbox.add_answer(message, [key])
         inbox().store.remember(key)
         await inbox().store.written()
@@ -201,7 +203,7 @@ async def block(request: Json) -> None:
     guest = request["guest"]
     channel, person = split_guest(guest)
     if not inbox().manager.get_channel(channel):
-        raise Refusal("refused", "it has no such channel: copy the guest from `conversation list`")
+        raise Refusal("refused", NO_CHANNEL)
     if channel == "telegram" and not person.isdecimal():
         raise Refusal("refused", "a guest of Telegram has a number, like telegram:4711")
     await controls().change(controls().blocked | {guest}, controls().taken_over)
@@ -213,10 +215,17 @@ async def unblock(request: Json) -> None:
     await controls().change(controls().blocked - {request["guest"]}, controls().taken_over)
 
 
+def is_channel(name: str) -> bool:
+    """A channel that is off counts, too, because a repeated erasure must succeed."""
+    return name in find("nanobot.channels.registry:discover_plugins")()
+
+
 async def erase(request: Json) -> Json:
     guest = request["guest"]
     agent = inbox().agent
     keys = open_sessions(guest) | {it.key for it in await look(Sessions.of_guest, guest)}
+    if not keys and not is_channel(split_guest(guest)[0]):
+        raise Refusal("refused", NO_CHANNEL)
     await end_turns(keys)
     everybody: list[Session] = await look(Sessions.of_guest, "")
     own = {(it.channel, it.chat) for it in everybody if it.key in keys}

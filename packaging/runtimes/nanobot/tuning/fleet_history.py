@@ -3,6 +3,7 @@
 Reads use the files, so that they wake no gateway. Changes go to `fleet_controls` in the gateway.
 """
 
+import functools
 import importlib
 import json
 import os
@@ -15,7 +16,10 @@ from pathlib import Path
 from fleet_bot import BOT, VARIABLE
 from fleet_sessions import (
     ACCOUNTS,
+    ANSWERS,
+    BY_OWNER,
     CONTROLS,
+    UNSENT,
     Json,
     Refusal,
     Session,
@@ -50,6 +54,19 @@ def parse_cursor(cursor: str, first: int) -> tuple[int, str]:
     if not number.isdecimal() or int(number) > LAST_POSITION:
         raise Refusal("bad_cursor")
     return int(number), key
+
+
+@functools.cache
+def undelivered() -> dict[object, str]:
+    """Reads the outbox first, so that an answer that leaves meanwhile does not look failed."""
+    waiting: set[str] = set()
+    for path in ANSWERS.glob("*.json"):
+        with suppress(FileNotFoundError, ValueError, KeyError, TypeError):
+            waiting.update(json.loads(path.read_text())["questions"])
+    with suppress(FileNotFoundError, ValueError, TypeError):
+        unsent = json.loads(UNSENT.read_text())
+        return {key: "waiting" if key in waiting else "failed" for key in unsent}
+    return {}
 
 
 class Reader:
@@ -102,6 +119,8 @@ class Reader:
                     "text": cut(text_of(record), TEXT_CHARACTERS_MAX),
                     "tool_calls": list(self.tool_calls(key, position, calls)) if calls else [],
                 }
+                if author == "owner":
+                    message["undelivered"] = undelivered().get(record[BY_OWNER], "")
                 yield position, message
 
     def latest(self, request: Json) -> Json:

@@ -16,6 +16,7 @@ from typing import Any
 
 from fleet_patch import find
 from fleet_service import Refused, services
+from fleet_sessions import UNSENT
 from fleet_store import Store, spawn, storable, warn
 
 AGE_MAX_S: float = 24 * 3600
@@ -27,6 +28,7 @@ UPLOAD_TIMEOUT_S: float = 600
 # A slow copy must not delay an answer for long, because the question has its copy already.
 COPY_WAIT_S: float = 2
 ANSWERS_MAX: int = 2000
+UNSENT_MAX: int = 2000
 
 # The name of the answer that a task sends. Matrix and mail programs recognise repeats by it.
 answer_name: ContextVar[str] = ContextVar("answer_name", default="")
@@ -56,6 +58,7 @@ class Answer:
     message: Any
     path: Path
     stored_at: float
+    questions: list[str]
     # Completes the stream, so that the customer does not get the text a second time.
     stream_end: Preview | None = None
     error: str = ""
@@ -76,6 +79,15 @@ class Outbox:
         self.answers: dict[Path, Answer] = {}
         # By channel: the messages that this process has given up.
         self.refused: Counter[str] = Counter()
+        # Only a success removes a key, so every way to lose an owner's answer leaves a mark.
+        self.unsent: list[str] = []
+        with store.dropping_if_damaged(UNSENT):
+            self.unsent = list(json.loads(UNSENT.read_text()))
+
+    def set_unsent(self, keys: list[str]) -> None:
+        if keys != self.unsent:
+            self.unsent = keys[-UNSENT_MAX:]
+            self.store.write(UNSENT, self.unsent)
 
     def load(self) -> set[str]:
         """Resumes the stored answers, and returns the keys of the questions that they answer."""
@@ -84,7 +96,7 @@ class Outbox:
             with self.store.dropping_if_damaged(path):
                 entry = json.loads(path.read_text())
                 message = find("nanobot.bus.events:OutboundMessage")(**entry["message"])
-                answer = Answer(message, path, float(entry["at"]))
+                answer = Answer(message, path, float(entry["at"]), entry["questions"])
                 answered.update(entry["questions"])
                 if channel := self.manager.get_channel(message.channel):
                     services[message.channel].resume(channel, message)
@@ -127,7 +139,7 @@ class Outbox:
         if len(self.answers) >= ANSWERS_MAX:
             self.give_up(message.channel, message.chat_id, f"{ANSWERS_MAX} answers wait already")
             return
-        answer = Answer(message, self.store.new_path("answers"), time.time(), end)
+        answer = Answer(message, self.store.new_path("answers"), time.time(), questions, end)
         fields = storable(message, "reply_to", "buttons")
         entry = {"at": answer.stored_at, "questions": questions, "message": fields}
         self.store.write(answer.path, entry)
@@ -183,6 +195,7 @@ class Outbox:
             attempts += 1
             try:
                 await self.send(message)
+                self.set_unsent([it for it in self.unsent if it not in answer.questions])
                 return
             except Exception as error:  # noqa: BLE001
                 # The words of an error may contain a token.

@@ -15,6 +15,8 @@ Json = dict[str, Any]
 
 DATA: Path = Path.home() / ".nanobot"
 CONTROLS: Path = DATA / "inbox/controls.json"
+ANSWERS: Path = DATA / "inbox/answers"
+UNSENT: Path = DATA / "inbox/unsent.json"
 ACCOUNTS: Path = DATA / "inbox/accounts.json"
 # The tuning's keys: the guest in a session's metadata, and the mark of an owner's message.
 GUEST: str = "fleet_guest"

@@ -120,6 +120,17 @@ class Telegram(Service):
         return list(self.updates.arrivals.values()) if self.updates else []
 
 
+def with_contact_as_text(update: Any) -> Any:
+    """nanobot would drop a shared contact without a trace."""
+    contact = update.message and update.message.contact
+    if not contact:
+        return update
+    parts = filter(None, (contact.first_name, contact.last_name, contact.phone_number))
+    fields = update.to_dict()
+    fields["message"]["text"] = f"[contact: {' '.join(parts)}]"
+    return update.de_json(fields, update.get_bot())
+
+
 def guard() -> None:
     require_attributes(CHANNEL, "_inbound_workers", "_media_group_tasks")
     find(MODULE).RESTART_BACKOFF_MAX_SECONDS = CONNECT_PAUSE_MAX_S
@@ -142,7 +153,7 @@ def guard() -> None:
 
     @replaces("telegram.ext:Application", "process_update")
     async def process(original: Function, application: Any, update: Any) -> None:
-        await original(application, update)
+        await original(application, with_contact_as_text(update))
         if telegram.updates:
             spawn(telegram.updates.release(update))
 
