@@ -243,6 +243,29 @@ const SCENES = {
       assert.doesNotMatch(prompts.at(-1), /rudeness/);
     }
   },
+  async undelivered() {
+    for (const guest of newGuests()) {
+      const awaitMarks = (...marks) => until(`the marks ${marks}`, async () => {
+        const { messages } = await guest.owner("read");
+        const answers = messages.filter((it) => it.author === "owner");
+        return answers.map((it) => it.undelivered || "sent").join() === marks.join();
+      }, STEP_MS);
+      await guest.ask("hello");
+      await guest.owner("take_over");
+      gateway.setTrouble("429");
+      await guest.owner("answer", { text: "Late" });
+      await awaitMarks("waiting");
+      gateway.setTrouble();
+      await guest.hear("Late");
+      await awaitMarks("sent");
+      if (guest.channel === "telegram") gateway.telegram.blockedBy.add(guest.number);
+      else gateway.setTrouble("429");
+      await guest.owner("answer", { text: "Never" });
+      if (guest.channel === "whatsapp") await guest.owner("block");
+      await awaitMarks("sent", "failed");
+      gateway.setTrouble();
+    }
+  },
   async erase() {
     const words = ["quixotry", "Zebulon", PHOTO];
     for (const channel of CHANNELS) {

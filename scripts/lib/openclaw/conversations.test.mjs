@@ -24,6 +24,7 @@ const STORED = {
   blocks: '{"format":1,"id":"slack:uada","atMs":1,"guest":"slack:UADA"}',
   takeovers: '{"format":1,"id":"agent:main:telegram:direct:7","atMs":1,"guest":"telegram:7",' +
     '"answered":["a"]}',
+  unsent: '{"format":1,"id":"a","atMs":1}',
 };
 
 /** @type {(file: string, modules: string) => DatabaseSync} */
@@ -92,7 +93,7 @@ test("an owner reads what people and tools said, and nothing of OpenClaw's own",
     bot("3 €", "openclaw"),
     guest("Cake?", "<b>\ud83d"),
     { ...bot("Half a"), stopReason: "aborted" },
-    bot("Yes", "fleet-cluster"),
+    { ...bot("Yes", "fleet-cluster"), idempotencyKey: "fleet-owner:a" },
   ]);
   store("slack:direct:uada", [guest("a"), guest("b"), guest("c"), bot("d")],
     { provider: "slack", from: "slack:UADA" });
@@ -100,6 +101,7 @@ test("an owner reads what people and tools said, and nothing of OpenClaw's own",
   const { messages } = await ask("read", { conversation });
   assert.deepEqual(messages.map(({ author, text }) => `${author} ${text}`),
     ["guest Tea?", "bot 3 €", "guest Cake?", "owner Yes"]);
+  assert.equal(messages[3].undelivered, "failed");
   assert.deepEqual(messages[1].tool_calls,
     [{ name: "read", arguments: "{}", result: "Tea costs 3" }]);
   assert.partialDeepStrictEqual(await ask("list"), {

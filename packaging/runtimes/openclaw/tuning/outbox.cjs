@@ -7,6 +7,7 @@ const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
 const { Records, nextTimeMs } = require("./records.cjs");
 const { classify, pauseMs } = require("./send-failures.cjs");
+const { noteSent } = require("./unsent.cjs");
 
 /**
  * @typedef {{ channel: string, accountId: string, to: string, payloads: object[] }} Batch
@@ -130,6 +131,7 @@ class Outbox {
     if (Date.now() - answer.atMs > AGE_MAX_MS) return this.#abandon(answer, "it is 24 hours old");
     try {
       await this.#send(answer);
+      noteSent(answer.id);
       this.records.delete(answer.id);
     } catch (error) {
       return this.#noteFailure(answer, error);

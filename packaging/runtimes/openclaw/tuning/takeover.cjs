@@ -10,8 +10,9 @@ const { importSdk } = require("./helpers.cjs");
 const { Refusal } = require("./refusal.cjs");
 const { SessionStore } = require("./session-store.cjs");
 const { takeovers } = require("./silence.cjs");
-const { OWNER } = require("./transcript.cjs");
+const { OWNER, OWNER_KEY } = require("./transcript.cjs");
 const { noteAborted } = require("./unanswered.cjs");
+const { noteUnsent } = require("./unsent.cjs");
 
 const TAKEOVERS_MAX = 1000;
 const ANSWERED_MAX = 100;
@@ -83,10 +84,11 @@ async function answer({ conversation: key, text, request_id: requestId }) {
   const id = hash("sha1", `${key} ${requestId || randomUUID()}`);
   if (takeover.answered.includes(id)) return;
   const { target: { agentId }, chat } = await locate(key);
+  noteUnsent(id);
   await append(key, {
     ...OWNER, role: "assistant", content: [{ type: "text", text }], api: "openai-completions",
     usage: { ...NO_TOKENS, totalTokens: 0, cost: { ...NO_TOKENS, total: 0 } },
-    stopReason: "stop", timestamp: Date.now(), idempotencyKey: `fleet-owner:${id}`,
+    stopReason: "stop", timestamp: Date.now(), idempotencyKey: OWNER_KEY + id,
   });
   const payloads = [{ text }];
   outbox().post(id, { accountId: "default", ...chat, payloads, session: { agentId, key } });

@@ -1,5 +1,6 @@
 // Turns OpenClaw's transcripts into the messages that an owner reads, and counts them.
 "use strict";
+const { undelivered } = require("./unsent.cjs");
 
 /**
  * @typedef {{ atMs: number, message: Record<string, any> }} Entry
@@ -11,10 +12,13 @@
  * @property {number} at_ms
  * @property {string} text
  * @property {ToolCall[]} tool_calls
+ * @property {string} [undelivered]
  */
 
 /** The owner's answers have these keys in place of a model's. */
 const OWNER = { provider: "fleet-cluster", model: "owner" };
+/** Precedes the outbox's id in the idempotency key of an owner's answer. */
+const OWNER_KEY = "fleet-owner:";
 const TEXT_MAX = 64_000;
 const TOOL_TEXT_MAX = 4000;
 // With this limit, the largest message still fits into a response.
@@ -82,6 +86,9 @@ function toMessages(entries) {
       messages.at(-1).tool_calls.push(calls.get(id));
     }
     Object.assign(messages.at(-1), { at_ms: atMs, text });
+    if (message.idempotencyKey?.startsWith(OWNER_KEY)) {
+      messages.at(-1).undelivered = undelivered(message.idempotencyKey.slice(OWNER_KEY.length));
+    }
   }
   return messages;
 }
@@ -129,4 +136,4 @@ class Activity {
   }
 }
 
-module.exports = { Activity, OWNER, cut, shownText, textOf, toMessages };
+module.exports = { Activity, OWNER, OWNER_KEY, cut, shownText, textOf, toMessages };
