@@ -21,6 +21,7 @@ mod replacements;
 mod reseal;
 mod rollouts;
 mod route_options;
+mod secret_commands;
 mod site;
 mod tasks;
 mod usage;
