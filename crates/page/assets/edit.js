@@ -81,12 +81,10 @@ function botFields(bot) {
 }
 
 /** @type {(bot: Api.BotForm, shouldRun: boolean) => [look: string, words: string]} */
-function changeStanding({ changeState, changeMessage, undone, channels }, shouldRun) {
+function changeStanding({ changeState, undone, channels }, shouldRun) {
   const subject = undone ? "The undo" : "Your edit";
   if (changeState === "STATE_STOPPED") {
-    // The cluster's message may name nodes.
-    const advice = visitor.seesCluster ? changeMessage : "Check the token, and save again.";
-    return ["parked", `${subject} failed, so the bot keeps its previous settings. ${advice}`];
+    return ["parked", `${subject} failed, so the bot keeps its previous settings.`];
   }
   if (changeState === "STATE_RUNNING") {
     if (Object.values(channels).some((it) => Object.values(it.credentials).includes(false))) {
@@ -97,6 +95,14 @@ function changeStanding({ changeState, changeMessage, undone, channels }, should
   if (changeState !== "STATE_DONE") return ["stopped", `${subject} was halted or replaced.`];
   if (undone) return ["ready", "Your edit is undone."];
   return ["ready", shouldRun ? "Your edit is in force." : "Your edit applies at the next start."];
+}
+
+/** @type {(bot: Api.BotForm) => string} */
+function failureAdvice({ changeState, changeMessage }) {
+  if (changeState !== "STATE_STOPPED") return "";
+  // The cluster's message may name nodes.
+  if (visitor.seesCluster) return changeMessage;
+  return "If you pasted a token, check it and save again. Otherwise ask the operator.";
 }
 
 /** @type {(bot: Api.BotForm) => string} Changes with the values, and not with their trial. */
@@ -111,6 +117,7 @@ export function editScreen(name, left) {
   const { head, say, sayFailure } = headline(pathTo(name));
   const slot = element("div.stack");
   const state = element("p.state", { role: "status" });
+  const advice = element("p.outcome.dim");
   const outcome = outcomeLine();
   /** @type {ReturnType<typeof botFields>} */
   let fields;
@@ -128,6 +135,7 @@ export function editScreen(name, left) {
     }
     const [look, words] = changeStanding(bot, shouldRun);
     refill(state, square(look), words);
+    refill(advice, failureAdvice(bot));
     undo.hidden = !bot.canUndo;
     trial.hidden = bot.changeNumber === "0";
     body.hidden = false;
@@ -161,7 +169,7 @@ export function editScreen(name, left) {
     const request = { name, changeNumber: latest.changeNumber };
     show((await change("HostingService/UndoBotEdit", request)).form, !isEdited());
   }));
-  const trial = section("Latest edit", element("div.line", state, undo), outcome);
+  const trial = section("Latest edit", element("div.line", state, undo), advice, outcome);
   const card = element("section.long-form", form(slot, "Save", save));
   const body = element("div.stack", { hidden: "" }, trial, card);
   addEventListener("beforeunload", (it) => isEdited() && it.preventDefault(), { signal: left });
