@@ -239,7 +239,8 @@ fn assert_the_page_needs_a_session(cluster: &Cluster) {
         curl(cluster, &[&["-H", &format!("authorization: Bearer {ticket}")], args].concat())
     };
     assert!(curl(cluster, &[&agent]).ends_with("401") && with(code, &[&agent]).ends_with("401"));
-    assert!(with(code, &[&login]).ends_with("404"), "a preview must not spend the code");
+    // The preview of a link must not spend the code.
+    assert!(with(code, &[&login]).starts_with(r#"{"hasProvider":false}"#));
     let answer = with(code, &["-X", "POST", &login]);
     assert!(with(code, &["-X", "POST", &login]).ends_with("401"));
     let session = answer.split('"').nth(3).unwrap();
