@@ -50,7 +50,7 @@ pub(super) fn credentials(
 
 /// Returns the command that undoes the latest edit, which must have `number` unless that is 0.
 pub(super) fn undo(state: &State, id: &AgentId, number: u64) -> Result<SteerChange, Status> {
-    let Found { fleet, latest, .. } = find(state, id)?;
+    let Found { fleet, agent, latest, .. } = find(state, id)?;
     // The undo of an undo could bring back an edit that the operator has rejected.
     let Some(edit) = latest.filter(|it| it.undoes == 0 && (number == 0 || number == it.number))
     else {
@@ -58,6 +58,14 @@ pub(super) fn undo(state: &State, id: &AgentId, number: u64) -> Result<SteerChan
             format!("bot {id} has no such edit to undo: only the latest edit can be undone, once");
         return Err(status(Code::FailedPrecondition, "NOTHING_TO_UNDO", why, &[]));
     };
+    let writer = agent.edits.as_ref().and_then(|it| it.owners.get("spec.bot"));
+    if !edit.is_unfinished() && !edit.agents.is_empty() && writer != Some(&edit.number) {
+        let why = format!(
+            "the operator has changed bot {id} since your edit, so the cluster no longer has \
+             the earlier values: edit the bot again"
+        );
+        return Err(status(Code::FailedPrecondition, "NOTHING_TO_UNDO", why, &[]));
+    }
     let undo = SteerChange::of(fleet, edit, ChangeStep::Undo);
     undo.rehearse_undo(state).map_err(|it| from_rejection(&it))?;
     Ok(undo)

@@ -242,8 +242,12 @@ impl FleetDraft<'_> {
             self.rollouts.undo = self.definition_of(undo);
             self.ask(new.clone());
         }
-        let losers = reach.losers(edit.fleet.is_some());
-        hand_over(&mut self.rollouts.owners, &reach.of_fleet, losers, number);
+        let mut losers = reach.losers(edit.fleet.is_some()).clone();
+        if edit.form_of.is_none() {
+            // An owner's token stays with the owner's change, so it cannot fail the operator's.
+            losers.retain(|it| self.rollouts.get(*it).is_none_or(|it| it.form_of.is_none()));
+        }
+        hand_over(&mut self.rollouts.owners, &reach.of_fleet, &losers, number);
     }
 
     /// Ends the changes that have nothing left to do after an edit has taken their parts.

@@ -212,10 +212,7 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
             let spec = agent.spec.get_or_insert_default();
             spec.files = files;
             if let Some((bot, there)) = entry.bot.as_ref().zip(there.as_ref()) {
-                bot.keep_owner_keys(
-                    there.spec.as_ref().and_then(|it| it.bot.as_ref()),
-                    spec.bot.as_mut(),
-                );
+                bot.keep_owner_keys(crate::words::bots::working_bot(there), spec.bot.as_mut());
             }
             let skills = there.as_ref().and_then(|there| there.spec.as_ref()?.skills());
             compared.sets.compare(&name, skills, spec.skills());

@@ -3,7 +3,7 @@
 use fleet_client::lookup::display_agent;
 use fleet_proto::{
     convert::hosting::OwnerKey,
-    v1::{Agent, AgentSpec},
+    v1::{Agent, AgentSpec, Bot},
 };
 
 use crate::session::Note;
@@ -48,9 +48,16 @@ pub(crate) fn warn_of_changes(
     }
 }
 
+/// Returns the settings of an existing bot, without those of a change that has stopped.
+pub(crate) fn working_bot(agent: &Agent) -> Option<&Bot> {
+    let has_stopped =
+        agent.pending_fields.iter().any(|it| it.field == "spec.bot" && it.change_stopped);
+    agent.spec_in_force.as_ref().filter(|_| has_stopped).or(agent.spec.as_ref())?.bot.as_ref()
+}
+
 /// Warns of each value that the owner of a bot has written, and that a manifest replaces.
 pub(crate) fn warn_of_overwritten_edits(note: Note<'_>, present: &Agent, stated: &AgentSpec) {
-    let Some(old) = present.spec.as_ref().and_then(|spec| spec.bot.as_ref()) else { return };
+    let Some(old) = working_bot(present) else { return };
     for name in &present.owner_edited_keys {
         let Some(key) = OwnerKey::named(name) else { continue };
         if stated.bot.as_ref().is_none_or(|new| key.digest(new) != key.digest(old)) {

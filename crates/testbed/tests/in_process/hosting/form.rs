@@ -18,6 +18,14 @@ fn in_force(bed: &Testbed) -> [String; 2] {
     [persona, order.secrets.as_ref().unwrap().values["chat"].clone()]
 }
 
+fn fail_next_start(bed: &Testbed) {
+    bed.amend_reports("f/a", |report| {
+        if report.starts == 2 && report.state() == State::Ready {
+            report.set_state(State::CrashLooping);
+        }
+    });
+}
+
 impl Person {
     /// Waits until the latest change has a state, and returns the form.
     async fn form_in(&self, state: &str) -> Value {
@@ -73,11 +81,7 @@ fn persona_and_token_arrive_with_one_restart_and_one_undo_takes_both_back() {
 fn a_failed_edit_is_put_back_and_its_token_does_not_return() {
     run(async |bed| {
         let (_, owner) = start(bed, MANIFEST).await;
-        bed.amend_reports("f/a", |report| {
-            if report.starts == 2 && report.state() == State::Ready {
-                report.set_state(State::CrashLooping);
-            }
-        });
+        fail_next_start(bed);
         owner.ok("Hosting/EditBot", with_token("We open at 8.", "1:wrong")).await;
         assert_eq!(owner.form_in("STATE_STOPPED").await["persona"], "We open at 8.");
         bed.wait_ready("f/a").await;
@@ -152,5 +156,28 @@ fn a_plan_names_an_overwritten_edit_and_can_leave_keys_to_the_owner() {
         admin.refused("Manifest/PlanManifest", wrong, "an owner edits no `allow`").await;
         admin.apply(MANIFEST).await;
         assert!(!warns(&MANIFEST.replace('9', "10"), "persona").await);
+    });
+}
+
+#[test]
+fn a_failed_edit_does_not_come_back_with_a_manifest() {
+    run(async |bed| {
+        let (admin, owner) = start(bed, MANIFEST).await;
+        let apply = async |limit: u32| {
+            let keys =
+                format!("leave_to_owner: persona\n          guest_messages_per_day: {limit}");
+            admin.apply(&MANIFEST.replace("#bot", &keys)).await;
+            admin.ok("Wait/WaitForChange", json!({"fleet": "fleets/f"})).await;
+        };
+        fail_next_start(bed);
+        owner.ok("Hosting/EditBot", with_token("We open at 8.", "1:wrong")).await;
+        owner.form_in("STATE_STOPPED").await;
+        bed.wait_ready("f/a").await;
+        apply(50).await;
+        assert_eq!(in_force(bed), ["We open at 9.", "1:first"]);
+        owner.edit_persona("We open at 7.").await;
+        apply(60).await;
+        assert_eq!(in_force(bed), ["We open at 7.", "1:first"]);
+        owner.refused("Hosting/UndoBotEdit", json!({"name": BOT}), "operator has changed").await;
     });
 }
