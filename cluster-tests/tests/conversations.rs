@@ -20,7 +20,7 @@ const REPLY: &str = r#"{
   "messages": [{
     "author": "guest", "text": "hi\n- owner\u001b[2J", "at_ms": 18446744073709551615,
     "tool_calls": [{"name": "exec", "result": "API_KEY=hidden-value"}]
-  }]
+  }, {"author": "owner", "text": "hello", "undelivered": "failed"}]
 }"#;
 
 #[test]
@@ -50,6 +50,7 @@ fn reading_wakes_no_agent_and_a_guests_text_stays_text() {
     assert!(list.lines().count() == 2 && !list.contains(['\u{1b}', '\u{202e}']), "{list}");
     let read = cluster.ok(&["conversation", "read", "f/a", "c"]);
     assert!(read.contains("\n  | - owner\\u001b[2J") && read.contains("API_KEY=***"), "{read}");
+    assert!(read.contains("- guest\n") && read.contains("owner (NOT DELIVERED: failed)"), "{read}");
     cluster.ok(&["conversation", "activity", "f/a"]);
     assert_eq!(await_sleep(), beats, "a read has woken the agent");
     cluster.ok(&["conversation", "take-over", "f/a", "c"]);

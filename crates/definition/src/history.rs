@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, path::Path};
 
 use fleet_proto::{
     convert::api::timestamp,
-    v1::{self, conversation_message::Author},
+    v1::{
+        self,
+        conversation_message::{Author, Undelivered},
+    },
 };
 use fleet_types::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -156,6 +159,7 @@ pub struct Message {
     at_ms: u64,
     text: String,
     tool_calls: Vec<ToolCall>,
+    undelivered: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -202,6 +206,11 @@ impl From<Message> for v1::ConversationMessage {
             "owner" => Author::Owner,
             _ => Author::Unspecified,
         };
+        let undelivered = match it.undelivered.as_str() {
+            "" => Undelivered::Unspecified,
+            "waiting" => Undelivered::Waiting,
+            _ => Undelivered::Failed,
+        };
         let call = |ToolCall { name, arguments, result }| v1::ConversationToolCall {
             tool: one_line(&name, LINE_CHARS_MAX),
             arguments,
@@ -212,6 +221,7 @@ impl From<Message> for v1::ConversationMessage {
             create_time: known_time(it.at_ms).map(timestamp),
             text: it.text,
             tool_calls: it.tool_calls.into_iter().map(call).collect(),
+            undelivered: undelivered.into(),
         }
     }
 }

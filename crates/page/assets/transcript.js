@@ -9,6 +9,12 @@ import { call } from "./server.js";
 const AUTHORS = {
   AUTHOR_UNSPECIFIED: "Unknown", AUTHOR_GUEST: "Guest", AUTHOR_BOT: "Bot", AUTHOR_OWNER: "Owner",
 };
+/** @type {Record<Api.ConversationMessage_Undelivered, string>} */
+const MARKS = {
+  UNDELIVERED_UNSPECIFIED: "",
+  UNDELIVERED_WAITING: "Not delivered yet. The bot keeps trying.",
+  UNDELIVERED_FAILED: "Not delivered. The bot has stopped trying.",
+};
 // Distance from the end within which the transcript follows new messages, in pixels.
 const FOLLOW_PX = 40;
 
@@ -21,11 +27,12 @@ function toolCall(used) {
 }
 
 /** @type {(message: Api.ConversationMessage) => HTMLElement} */
-function messageRow({ author, createTime, text, toolCalls }) {
+function messageRow({ author, createTime, text, toolCalls, undelivered }) {
   const bubble = author === "AUTHOR_OWNER" ? "div.bubble.own" : "div.bubble";
   return element(author === "AUTHOR_GUEST" ? "div.message" : "div.message.outgoing",
     text && element("p.hint", [AUTHORS[author], moment(createTime)].filter(Boolean).join(" · ")),
     text && element(bubble, { dir: "auto" }, author === "AUTHOR_BOT" ? markdown(text) : text),
+    MARKS[undelivered] && element("p.bad", MARKS[undelivered]),
     toolCalls.map(toolCall));
 }
 

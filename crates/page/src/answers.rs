@@ -70,7 +70,7 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
         }
         (_, Code::InvalidArgument) if metadata(status, "field").is_some() => status.message(),
         ("AGENT_STOPPED", _) => "The agent is stopped. Start it first.",
-        ("FLEET_SUSPENDED", _) => "The operator has suspended this fleet.",
+        ("FLEET_SUSPENDED", _) => "The operator has suspended this fleet. Ask them to resume it.",
         ("CHANGE_IN_THE_WAY", _) => "The operator is changing this bot. Try again later.",
         ("ETAG_OUTDATED", _) => "Somebody else has changed this meanwhile.",
         ("NOTHING_TO_UNDO", _) => "Only the latest edit can be undone, once.",

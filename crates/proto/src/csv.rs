@@ -2,11 +2,14 @@
 
 use fleet_types::letters::steers_terminal;
 
-use crate::v1::{ConversationMessage, Transcript, conversation_message::Author};
+use crate::v1::{
+    ConversationMessage, Transcript,
+    conversation_message::{Author, Undelivered},
+};
 
 /// The first line of the rows of [`transcripts`].
 pub const TRANSCRIPTS_HEADER: &str =
-    "conversation,guest,guest_name,time,author,text,tool,arguments,result\n";
+    "conversation,guest,guest_name,time,author,text,tool,arguments,result,undelivered\n";
 
 /// Returns whether a spreadsheet might read a name as a formula, a number, a date or a boolean.
 fn looks_like_value(name: &str) -> bool {
@@ -60,6 +63,15 @@ impl ConversationMessage {
             Author::Unspecified => "unknown",
         }
     }
+
+    /// Returns the state of an undelivered answer as one word.
+    pub fn undelivered_name(&self) -> Option<&'static str> {
+        match self.undelivered() {
+            Undelivered::Waiting => Some("waiting"),
+            Undelivered::Failed => Some("failed"),
+            Undelivered::Unspecified => None,
+        }
+    }
 }
 
 /// Returns a row for each message and for each call of a tool; none beyond `bytes_max`.
@@ -70,13 +82,15 @@ pub fn transcripts(all: &[Transcript], bytes_max: usize) -> Option<String> {
         let names = [&*chat.id, &chat.guest, &chat.guest_name].map(prose_field).join(",");
         for message in messages {
             let time = message.create_time.map(|it| it.to_string()).unwrap_or_default();
+            let undelivered = message.undelivered_name().unwrap_or_default();
             let has_text = !message.text.is_empty() || message.tool_calls.is_empty();
             let text = has_text.then_some([&*message.text, "", "", ""]);
             let calls =
                 message.tool_calls.iter().map(|it| ["", &it.tool, &it.arguments, &it.result]);
             for cells in text.into_iter().chain(calls) {
                 let cells = cells.map(prose_field).join(",");
-                rows += &format!("{names},{time},{},{cells}\n", message.author_name());
+                rows +=
+                    &format!("{names},{time},{},{cells},{undelivered}\n", message.author_name());
                 if rows.len() > bytes_max {
                     return None;
                 }

@@ -128,7 +128,11 @@ fn transcript(chat: Option<&v1::Conversation>, messages: &[v1::ConversationMessa
     for message in messages {
         let time = message.create_time.map(|it| Timestamp { nanos: 0, ..it }.to_string());
         let time = time.unwrap_or_else(|| "-".into());
-        text += &format!("\n{time} {}{}", message.author_name(), quoted(&message.text));
+        text += &format!("\n{time} {}", message.author_name());
+        if let Some(state) = message.undelivered_name() {
+            text += &format!(" (NOT DELIVERED: {state})");
+        }
+        text += &quoted(&message.text);
         for v1::ConversationToolCall { tool, arguments, result } in &message.tool_calls {
             text += &format!("\n  calls {tool}{}\n  gets{}", quoted(arguments), quoted(result));
         }
@@ -271,7 +275,8 @@ pub async fn run(global: &Global, command: Conversation) -> Result<ExitCode> {
             let request_id = request_id();
             let request = v1::AnswerConversationRequest { name, conversation, text, request_id };
             let done = call!(writer, Service::answer_conversation, request).await?;
-            print(format, "AnswerConversationResponse", &done, |_| "answer queued".into())
+            let said = "answer queued; `conversation read` marks it unless it is delivered";
+            print(format, "AnswerConversationResponse", &done, |_| said.into())
         }
         Conversation::HandBack(Chat { agent, conversation }) => {
             let said = format!("{agent} answers in {conversation} from the next message on");

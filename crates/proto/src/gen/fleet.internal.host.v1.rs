@@ -1775,6 +1775,9 @@ pub struct FindAgentResponse {
     /// Days for which the retention keeps a backup; 0 while backups are off.
     #[prost(uint32, tag = "94")]
     pub backup_days: u32,
+    /// True if the agent's fleet is suspended.
+    #[prost(bool, tag = "95")]
+    pub is_suspended: bool,
 }
 impl ::prost::Name for FindAgentResponse {
     const NAME: &'static str = "FindAgentResponse";

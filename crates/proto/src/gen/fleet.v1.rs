@@ -5324,7 +5324,7 @@ pub struct AgentSpec {
     pub network: i32,
     /// Hosts that the agent may reach beside its routes and channels. With a list, `network` must be
     /// unspecified or local, and is local. Without both fields, the agent gets those of its fleet.
-    /// Adding or removing the list restarts the agent, and other changes apply at once.
+    /// Adding or removing the list restarts the agent. Other changes restart only a parked agent.
     #[prost(message, optional, tag = "820")]
     pub allowed_hosts: ::core::option::Option<HostList>,
     /// Treatment of the agent while it has nothing to do. A change restarts the agent.
@@ -21595,6 +21595,9 @@ pub struct ConversationMessage {
     /// Tools that the bot called with this message.
     #[prost(message, repeated, tag = "4")]
     pub tool_calls: ::prost::alloc::vec::Vec<ConversationToolCall>,
+    /// Set if the chat service has not taken an owner's answer.
+    #[prost(enumeration = "conversation_message::Undelivered", tag = "5")]
+    pub undelivered: i32,
 }
 /// Nested message and enum types in `ConversationMessage`.
 pub mod conversation_message {
@@ -21641,6 +21644,49 @@ pub mod conversation_message {
                 "AUTHOR_GUEST" => Some(Self::Guest),
                 "AUTHOR_BOT" => Some(Self::Bot),
                 "AUTHOR_OWNER" => Some(Self::Owner),
+                _ => None,
+            }
+        }
+    }
+    /// The state of an answer that the chat service has not taken.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Undelivered {
+        /// The service has taken the answer, or the message is not an owner's.
+        Unspecified = 0,
+        /// The bot still tries to send the answer.
+        Waiting = 1,
+        /// The service has refused the answer, or the bot has given up.
+        Failed = 2,
+    }
+    impl Undelivered {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "UNDELIVERED_UNSPECIFIED",
+                Self::Waiting => "UNDELIVERED_WAITING",
+                Self::Failed => "UNDELIVERED_FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNDELIVERED_UNSPECIFIED" => Some(Self::Unspecified),
+                "UNDELIVERED_WAITING" => Some(Self::Waiting),
+                "UNDELIVERED_FAILED" => Some(Self::Failed),
                 _ => None,
             }
         }
@@ -22299,7 +22345,8 @@ pub mod conversation_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Sends a person's text to the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        /// Queues a person's text for the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        /// `ConversationMessage.undelivered` shows the outcome.
         pub async fn answer_conversation(
             &mut self,
             request: impl tonic::IntoRequest<super::AnswerConversationRequest>,
@@ -22478,7 +22525,8 @@ pub mod conversation_service_server {
             tonic::Response<super::TakeOverConversationResponse>,
             tonic::Status,
         >;
-        /// Sends a person's text to the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        /// Queues a person's text for the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
+        /// `ConversationMessage.undelivered` shows the outcome.
         async fn answer_conversation(
             &self,
             request: tonic::Request<super::AnswerConversationRequest>,

@@ -49,6 +49,11 @@ fn parse_guest(guest: &str) -> Result<String, Status> {
         !name.is_empty() && name.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-' | '_'))
     };
     match parse_id("guest", guest)?.split_once(':') {
+        // Runtimes compare ids as texts, so this spelling would match nobody.
+        Some(("telegram", id)) if id.starts_with(['0', '+']) => {
+            let why = format!("{guest:?} is no guest: copy the id from `conversation list`");
+            Err(invalid_field("INVALID_NAME", "guest", guest, why))
+        }
         Some((channel, id)) if is_channel(channel) && !id.is_empty() && id.trim() == id => {
             Ok(guest.into())
         }
@@ -119,9 +124,14 @@ fn add_remains(erased: &mut v1::EraseGuestResponse, backup_days: u32) {
     erased.remains.extend([
         format!(
             "Earlier states of the bot's files hold the text until the bot has been used on \
-             {DAILY_STATES} more days. A state from before an upgrade of the runtime stays for five \
-             upgrades, and a node that is down keeps its files."
+             {DAILY_STATES} more days. A state from before an upgrade of the runtime stays for \
+             five upgrades."
         ),
+        "If the bot has moved, a former node keeps the old files without a time limit, until it \
+         gets the bot or its copy again. Replaced files then stay for 7 days as a state `left-…`, \
+         also on the node with the copy. A former copy stays for at least 7 days, and a node that \
+         is down deletes nothing. The operator sees all these with `agent home list`."
+            .into(),
         match backup_days {
             0 => "Backups are off. Any earlier backup holds the text until it is deleted.".into(),
             days => format!("Backups hold the text for up to {days} days, if backups go on."),
@@ -133,7 +143,7 @@ fn add_remains(erased: &mut v1::EraseGuestResponse, backup_days: u32) {
 }
 
 impl Agents {
-    /// Gives `order` to the runtime and converts its reply, or forwards `request` to the agent's node.
+    /// Gives `order` to the runtime and converts its reply, or forwards `request` to its node.
     pub(super) async fn ask_history<Q, R, F>(
         &self,
         name: &str,

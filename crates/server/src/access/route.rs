@@ -72,6 +72,7 @@ fn place(state: &State, id: &AgentId) -> Option<Place> {
         repeats_chats: state.fleets().get(&id.fleet).and_then(|it| it.models.repeats_chats),
         chats_run_once: state.compatibility().chats_run_once,
         backup_days: state.backups().map_or(0, fleet_control::backup::retention::days_kept),
+        is_suspended: state.suspension(&id.fleet).is_some(),
     })
 }
 
@@ -81,6 +82,7 @@ fn nowhere(state: &State, id: &AgentId) -> Status {
         return from_rejection(&Rejection::AgentUnknown(id.clone()));
     };
     match agent.desired {
+        Desired::Stopped if state.suspension(&id.fleet).is_some() => suspended(id),
         Desired::Stopped => stopped(id),
         Desired::Running => away(id, "waits for a node; `agent explain` says why"),
     }
@@ -90,6 +92,16 @@ fn nowhere(state: &State, id: &AgentId) -> Status {
 fn stopped(id: &AgentId) -> Status {
     let why = format!("agent {id} is stopped: start it with `agent start`");
     status(Code::FailedPrecondition, "AGENT_STOPPED", why, &[("subject", &id.to_string())])
+}
+
+/// Returns the refusal for a stopped agent that `agent start` cannot start.
+fn suspended(id: &AgentId) -> Status {
+    let why = format!(
+        "agent {id} is stopped, and its fleet is suspended: an admin must first run \
+         `fleet-cluster fleet resume {}`",
+        id.fleet
+    );
+    status(Code::FailedPrecondition, "FLEET_SUSPENDED", why, &[("subject", &id.to_string())])
 }
 
 /// Returns the refusal for an agent that is to run and cannot be reached now.
@@ -104,6 +116,7 @@ fn away(id: &AgentId, why: &str) -> Status {
 /// release takes a move for a stop.
 pub(super) fn with_known_reason(refusal: Status, id: &AgentId, place: &Place) -> Status {
     match reason(&refusal).as_deref() {
+        Some("AGENT_MOVED" | "AGENT_STOPPED") if place.is_suspended => suspended(id),
         Some("AGENT_MOVED") if place.is_stopped => stopped(id),
         Some("AGENT_STOPPED") if place.is_moving => {
             away(id, "is moving to another node; try again in a moment")

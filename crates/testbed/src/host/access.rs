@@ -256,7 +256,9 @@ impl LocalHost for ScriptedHost {
         let conversation =
             serde_json::json!({"id": "c", "guest": "telegram:1", "guest_name": "=A"});
         let text = serde_json::json!(request).to_string();
-        let messages = serde_json::json!([{"author": "guest", "at_ms": 1_000, "text": text}]);
+        let messages = serde_json::json!([
+            {"author": "owner", "at_ms": 1_000, "text": text, "undelivered": "waiting"}
+        ]);
         let reply = serde_json::json!({
             "conversations": [conversation],
             "conversation": conversation,

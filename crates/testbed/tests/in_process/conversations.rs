@@ -3,12 +3,13 @@
 use fleet_proto::v1::{
     AnswerConversationRequest, BlockGuestRequest, CreateGrantRequest, EraseGuestRequest,
     ExportConversationsRequest, GetActivityRequest, GetConversationRequest, GrantRole,
-    ListAuditEntriesRequest, ListConversationsRequest, Role,
-    access_service_client::AccessServiceClient, audit_service_client::AuditServiceClient,
+    ListAuditEntriesRequest, ListConversationsRequest, ResumeFleetRequest, Role,
+    SuspendFleetRequest, access_service_client::AccessServiceClient,
+    audit_service_client::AuditServiceClient,
     conversation_service_client::ConversationServiceClient as Client,
-    grant_service_client::GrantServiceClient,
+    grant_service_client::GrantServiceClient, hosting_service_client::HostingServiceClient,
 };
-use fleet_testbed::{agent_name, run};
+use fleet_testbed::{agent_name, run, within};
 use tonic::Code;
 
 use crate::api::assert_refused;
@@ -91,15 +92,38 @@ fn every_node_gives_the_same_export_and_the_same_note_on_an_erasure() {
                 };
                 let csv = client.export_conversations(export).await.unwrap().into_inner().csv;
                 assert!(
-                    csv.contains(r#""c","telegram:1","'=A",1970-01-01T00:00:01Z,guest,"'{"#),
+                    csv.contains(r#""c","telegram:1","'=A",1970-01-01T00:00:01Z,owner,"'{"#),
                     "{csv}"
                 );
                 assert!(csv.contains(GUEST) && csv.lines().count() == lines, "{csv}");
+                assert!(csv.ends_with(",waiting\n"), "{csv}");
             }
             let erase = EraseGuestRequest { name: agent_name("f/a"), guest: GUEST.into() };
             let erased = client.erase_guest(erase).await.unwrap().into_inner();
-            assert_eq!((erased.earlier_state_days, erased.remains.len()), (7, 3), "{erased:?}");
+            assert_eq!((erased.earlier_state_days, erased.remains.len()), (7, 4), "{erased:?}");
+            assert!(erased.remains[1].contains("7 days as a state `left-"), "{erased:?}");
         }
+    });
+}
+
+#[test]
+fn the_refusal_in_a_suspended_fleet_names_a_way_out_that_works() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let mut hosting = HostingServiceClient::new(bed.admin());
+        let erase = async || {
+            let request = EraseGuestRequest { name: agent_name("f/a"), guest: GUEST.into() };
+            Client::new(bed.admin()).erase_guest(request).await
+        };
+        let suspend = SuspendFleetRequest { name: "fleets/f".into(), ..Default::default() };
+        hosting.suspend_fleet(suspend).await.unwrap();
+        let refused = within(30, "a refusal", async || erase().await.err()).await;
+        assert_refused(&refused, Code::FailedPrecondition, "FLEET_SUSPENDED");
+        assert!(refused.message().contains("fleet resume f`"), "{refused}");
+        let resume = ResumeFleetRequest { name: "fleets/f".into(), ..Default::default() };
+        hosting.resume_fleet(resume).await.unwrap();
+        within(30, "the erasure", async || erase().await.ok()).await;
     });
 }
 
@@ -109,7 +133,9 @@ fn a_bad_guest_or_answer_reaches_no_agent() {
         let mut client = Client::new(bed.admin());
         let long = "a:".repeat(2_001);
         // An empty guest would stand for all guests.
-        for guest in ["", "4711", "telegram:", "Telegram:1", "telegram: 1", "a:\0", &long] {
+        for guest in
+            ["", "4711", "telegram:", "Telegram:1", "telegram: 1", "telegram:01", "a:\0", &long]
+        {
             let erase = EraseGuestRequest { name: agent_name("f/a"), guest: guest.into() };
             let refused = client.erase_guest(erase).await.unwrap_err();
             assert_refused(&refused, Code::InvalidArgument, "INVALID_NAME");
