@@ -46,6 +46,8 @@ createServer(async (request, response) => {
   if (path === "/write") {
     const { message } = bot.write(GUEST, parameters.text).update;
     message.from.first_name = message.chat.first_name = guestName;
+  } else if (path === "/ban") {
+    bot.blockedBy.add(GUEST);
   } else if (path === "/point") {
     host = Number(parameters.host);
     for (const socket of connections.splice(0)) socket.destroy();

@@ -229,6 +229,16 @@ impl Story {
         places.filter(|it| search(it).unwrap().success()).count()
     }
 
+    fn answer_a_guest_who_has_banned_the_bot(&mut self) {
+        self.tap(&["Take over"]);
+        self.phone.wait_for("The bot is silent here");
+        assert!(!self.phone.shows("stopped trying"));
+        tell(&self.world.cluster, "ban", "a=");
+        self.phone.fill("Message", "Anything else?");
+        self.tap(&["Send"]);
+        self.phone.wait_for("Not delivered. The bot has stopped trying.");
+    }
+
     fn block_and_erase(&mut self) {
         self.tap(&["Block", "Block now"]);
         self.phone.wait_for("This guest is blocked");
@@ -292,6 +302,7 @@ impl Story {
         self.tap(&["waiter"]);
         self.change_the_hours();
         self.go_on_at_another_node();
+        self.answer_a_guest_who_has_banned_the_bot();
         self.block_and_erase();
         self.suspend();
 
