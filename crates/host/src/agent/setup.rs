@@ -1,13 +1,16 @@
 //! Launches the setup of an agent in place of its program, if the setup is due.
 //!
 //! Each run fills an empty folder, so that a success shows that the next node can do the same. The
-//! result before it stays, so that a change is put back without a download.
+//! result before it stays, so that a change is put back without a download. That holds only for
+//! setups that write nowhere else in HOME, because a swap of folders cannot undo such writes.
 //!
 //! | path in HOME | content | copied |
 //! |---|---|---|
 //! | `.fleet-setup/current`, `previous` | results, each with a stamp once it is complete | no |
 //! | `.fleet-setup/cache` | downloads that all runs share | no |
-//! | `.fleet-setup-inputs` | digest of the inputs of the last success, on any node | yes |
+//! | `.fleet-setup/began` | nothing; its time is the start of the last run | no |
+//! | `.fleet-setup/unfinished` | digest of the inputs of a run, until the run succeeds | no |
+//! | `.fleet-setup-inputs` | digests of the inputs of the last 16 successes, on any node | yes |
 //!
 //! The daemon only reads here. `setup.sh` writes, under the agent's confinement. A new daemon
 //! adopts no setup, but runs it again.
@@ -39,8 +42,11 @@ const SCRIPT: &str = include_str!("setup.sh");
 const SCRIPT_NAME: &str = "fleet-setup";
 const STAMP_FILE: &str = ".fleet-done";
 const INPUTS_FILE: &str = ".fleet-setup-inputs";
-/// Largest content of these two files that is read, in bytes.
-const DIGEST_BYTES_MAX: u64 = 64;
+const UNFINISHED_FILE: &str = "unfinished";
+/// Largest content of these three files that is read, in bytes.
+const DIGESTS_BYTES_MAX: u64 = 1_024;
+/// The run that removes the files of a failed setup, for an agent that has no setup any more.
+const CLEANUP: SetupRun = SetupRun { timeout_ms: 300_000, has_succeeded: true };
 
 /// Returns the digest of everything whose change makes the setup run again.
 ///
@@ -66,28 +72,38 @@ pub(super) fn prepare(
     is_repair: bool,
 ) -> Result<(Prepared, Option<SetupRun>), Refusal> {
     let prepare = |it: &Assignment| node.context.prepare(id, it, installed, is_repair);
-    let Some(spec @ AgentSpec { setup: Some(setup), .. }) = &assignment.spec else {
-        return Ok((prepare(assignment)?, None));
+    let Some(spec) = &assignment.spec else { return Ok((prepare(assignment)?, None)) };
+    let prepare_script = |arguments: &[&str]| -> Result<Prepared, Refusal> {
+        // The agent's own program may exist only after the setup.
+        let spec = AgentSpec { command: vec![SHELL.into()], ..spec.clone() };
+        let mut prepared = prepare(&Assignment { spec: Some(spec), ..assignment.clone() })?;
+        let words = [SHELL, "-c", SCRIPT, SCRIPT_NAME].iter().chain(arguments);
+        prepared.launch.command = words.copied().map(String::from).collect();
+        prepared.repair = None;
+        Ok(prepared)
+    };
+    let home = home(id);
+    let read = |folder: &str, name: &str| {
+        let folder = HomeFolder::open(Path::new(&home), Path::new(folder), assignment.uid);
+        folder.and_then(|folder| folder.read(name, DIGESTS_BYTES_MAX)).ok().flatten()
+    };
+    let holds = |folder: &str, name: &str, expected: &str| {
+        read(folder, name).is_some_and(|text| text.lines().any(|line| line == expected))
+    };
+    let Some(setup) = &spec.setup else {
+        return Ok(match read(FOLDER, UNFINISHED_FILE) {
+            Some(_) => (prepare_script(&[])?, Some(CLEANUP)),
+            None => (prepare(assignment)?, None),
+        });
     };
     let setup = parse(setup.clone()).map_err(|it| Refusal::new(Fault::Lasting, it.message()))?;
-    let home = home(id);
-    let holds = |folder: &str, name: &str, expected: &str| {
-        let folder = HomeFolder::open(Path::new(&home), Path::new(folder), assignment.uid);
-        let text = folder.and_then(|folder| folder.read(name, DIGEST_BYTES_MAX));
-        text.is_ok_and(|text| text.as_deref() == Some(expected))
-    };
     let inputs = digest_of_inputs(spec, files);
     let place = format!("{} {} {}", node.context.cluster, node.context.node, assignment.uid);
     let stamp = digest([inputs.as_bytes(), place.as_bytes()]);
     if holds(&format!("{FOLDER}/current"), STAMP_FILE, &stamp) {
         return Ok((prepare(assignment)?, None));
     }
-    // The agent's own program may exist only after the setup.
-    let spec = AgentSpec { command: vec![SHELL.into()], ..spec.clone() };
-    let mut prepared = prepare(&Assignment { spec: Some(spec), ..assignment.clone() })?;
-    let words = [SHELL, "-c", SCRIPT, SCRIPT_NAME, &inputs, &stamp, &setup.command];
-    prepared.launch.command = words.map(String::from).into();
-    prepared.repair = None;
+    let prepared = prepare_script(&[&inputs, &stamp, &setup.command])?;
     let has_succeeded = holds("", INPUTS_FILE, &inputs);
     Ok((prepared, Some(SetupRun { timeout_ms: setup.seconds_max() * 1_000, has_succeeded })))
 }
