@@ -40,6 +40,8 @@ impl Life {
             self.message = "its setup leaves no usable folder: do not move $FLEET_SETUP_DIR".into();
             self.stop(Next::Park, now_ms, actions);
         } else {
+            // A setup may compute for hours, and other agents must start meanwhile.
+            self.release(actions);
             self.enter(State::SettingUp, now_ms);
             self.deadline_ms = Some(now_ms + run.timeout_ms);
             self.message = "its setup runs, see `agent logs`".into();
