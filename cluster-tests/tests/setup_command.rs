@@ -21,7 +21,7 @@ fleets:
         command: [built]
         files: {app: {from: app, gitignored: skip}}
         setup: |
-          echo run >>runs
+          echo run >>.fleet-setup/runs
           test "$(id -u)" != 0
           test -z "$(ls -A "$FLEET_SETUP_DIR")"
           cat SHARED/online
@@ -67,7 +67,7 @@ fn a_failed_setup_is_put_back_and_a_new_node_repeats_a_good_one() {
     assert_said(&cluster.cli_with(&["plan", "-"], &unstated), 1, "Git ignores \".env\"");
     write("f.yaml", &manifest);
     let apply = |program: &str| {
-        write("app/bot", &format!("#!/bin/sh\n{program} $(wc -l <runs)\n"));
+        write("app/bot", &format!("#!/bin/sh\n{program} $(wc -l <.fleet-setup/runs)\n"));
         cluster.cli(&["apply", shared.join("f.yaml").to_str().unwrap()])
     };
     let answer = || {
@@ -126,6 +126,70 @@ fn a_setup_that_hangs_is_never_ready_and_can_be_ended() {
     let late = cluster.cli(&["agent", "update", "f/a", setup, "--setup-timeout=1s"]);
     assert_said(&late, 1, "its timeout of 1 s");
     cluster.wait_ready_anywhere("f/a", 30);
+}
+
+/// Starts a node with one start slot, and the agent `f/a` with a setup and the variable `V=1`.
+fn cluster_with_setup(setup: &str) -> Cluster {
+    let cluster = Cluster::hosts(1).timers(TIMERS);
+    cluster.configure(1, "starts_at_once = 1\n");
+    let cluster = cluster.form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    let create = ["agent", "create", "f/a", "--runtime=exec", "--no-wait", "-eV=1"];
+    cluster.ok(&[&create[..], &["--setup", setup, "--", "sleep", "1d"]].concat());
+    cluster
+}
+
+/// Waits until `f/a` is ready, and returns the output of a script in its HOME.
+fn output_once_ready(cluster: &Cluster, script: &str) -> String {
+    cluster.wait_ready_anywhere("f/a", 60);
+    shell(cluster, "f/a", script).out.trim().to_owned()
+}
+
+#[test]
+fn a_running_setup_holds_no_start_slot() {
+    let cluster = cluster_with_setup("sleep infinity");
+    await_message(&cluster, "f/a", "its setup runs");
+    // After 30 s, the queue would free the slot by itself.
+    cluster.ok(&["agent", "create", "f/b", "--runtime=exec", "--timeout=20s", "--", "sleep", "1d"]);
+}
+
+#[test]
+fn a_setup_that_succeeded_before_the_last_one_is_tried_again() {
+    let cluster = cluster_with_setup("echo $V >>runs; test $(wc -l <runs) != 3");
+    cluster.wait_ready_anywhere("f/a", 60);
+    // The setup of the new version succeeds, but its program fails. As on a new node, the way back
+    // finds no result, and its first run fails.
+    let program = "rm -rf .fleet-setup/previous; exit 1";
+    let update = ["agent", "update", "f/a", "-eV=2", "--trial=30s", "--", "sh", "-c", program];
+    assert_said(&cluster.cli(&update), 1, "exit code 1");
+    until(30, "a second try", || {
+        (shell(&cluster, "f/a", "cat runs").out == "1\n2\n1\n1\n").then_some(())
+    });
+}
+
+#[test]
+fn the_way_back_repeats_a_setup_that_installs_into_home() {
+    let cluster = cluster_with_setup("echo $V | tee library $FLEET_SETUP_DIR/tool; test ! -e no$V");
+    assert_eq!(output_once_ready(&cluster, "cat library"), "1");
+    cluster.ok(&["agent", "update", "f/a", "-eV=2"]);
+    cluster.ok(&["change", "undo", "f"]);
+    assert_eq!(output_once_ready(&cluster, "touch no2; cat library"), "1");
+    assert_said(&cluster.cli(&["agent", "update", "f/a", "-eV=2"]), 1, "its setup failed");
+    assert_eq!(output_once_ready(&cluster, "cat library"), "1");
+}
+
+#[test]
+fn a_failed_setup_leaves_no_downloads_to_the_previous_version() {
+    let cluster = cluster_with_setup("touch $FLEET_SETUP_DIR/tool");
+    cluster.wait_ready_anywhere("f/a", 60);
+    let fail = |code: u8| {
+        let setup = format!("--setup=touch $FLEET_CACHE_DIR/big $FLEET_SETUP_DIR/big; exit {code}");
+        assert_said(&cluster.cli(&["agent", "update", "f/a", &setup]), 1, "its setup failed");
+        assert_eq!(output_once_ready(&cluster, "find . -name big | wc -l"), "0");
+    };
+    fail(1);
+    cluster.ok(&["agent", "update", "f/a", "--setup="]);
+    fail(2);
 }
 
 #[test]
