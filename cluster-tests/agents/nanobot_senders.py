@@ -90,6 +90,7 @@ def stored_counts() -> None:
     assert admission.counts().tokens[guest]["input"] == 5
     assert not make("telegram", "8").is_allowed("8")
     assert admission.controls().taken_over == {"telegram:9": "telegram:9"}
+    assert admission.inbox().outbox.unsent == ["0f3a"]
     assert [admission.counts().take(guest) for _ in range(3)] == [True, True, False]
 
 
