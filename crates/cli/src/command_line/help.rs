@@ -67,7 +67,7 @@ const DEFINITION: &[Group] = &[
     (
         "Budgets and prices",
         "tokens-per-day tokens-per-month cost-per-day cost-per-month calls-per-minute price \
-         remove-price currency contact",
+         remove-price currency",
     ),
     ("Outgoing connections", "network allow-host remove-host"),
     (
@@ -80,9 +80,10 @@ const DEFINITION: &[Group] = &[
     ("Limits", "memory cpus processes open-files home-size log-size"),
     (
         "Bounds, for admins",
-        "max-agents max-memory max-cpus max-disk max-priority max-network max-waiting-tasks \
-         max-hosts remove-bounds",
+        "max-agents max-memory max-cpus max-disk max-priority max-waiting-tasks remove-bounds",
     ),
+    ("Bounds of the network, for admins", "max-network max-hosts"),
+    ("Page", "contact"),
     ("Failover", "class home home-copy-age chat-repeats"),
     ("Rollout", "dry-run at-once trial no-wait timeout"),
 ];
