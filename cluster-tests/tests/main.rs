@@ -46,6 +46,7 @@ mod joining;
 mod limits;
 mod live;
 mod long;
+mod long_results;
 mod machines;
 mod manifests;
 mod mass_failure;

@@ -1,6 +1,8 @@
 # Shared by the scripts: where things are, and installing what is missing.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# The files from which cargo builds the programs, as git's pathspecs.
+code_paths=(crates proto third_party Cargo.toml Cargo.lock ':!*.md')
 # The folder in which all checkouts of this machine build and test, see `in-build-tree`.
 build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/fleet-cluster}")
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
@@ -59,6 +61,9 @@ need_build_tools() {
     ROCKSDB_INCLUDE_DIR "$rocksdb/include" ROCKSDB_STATIC >"$settings.new"
   mv "$settings.new" "$settings"
 }
+
+# Prints the version of the checkout, like 0.5.0.
+source_version() { sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' "$root/Cargo.toml"; }
 
 programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner)
 
@@ -309,15 +314,15 @@ install_runtimes_of_tests() {
 
 # Installs the S3 and SSH servers and the newer restic of the slow backup tests into the build folder.
 #
-# They come from conda-forge, because Debian lacks SeaweedFS and would start its SSH server as a service.
+# They come from conda-forge, because Debian lacks SeaweedFS and MinIO, and would start its SSH server as a service.
 install_backup_servers() {
   local into=${CARGO_TARGET_DIR:-$root/target}/backup-servers
-  [ -x "$into/bin/weed" ] && [ -x "$into/bin/sshd" ] && [ -x "$into/new-restic/restic" ] && return
+  [ -x "$into/bin/minio" ] && [ -x "$into/bin/sshd" ] && [ -x "$into/new-restic/restic" ] && return
   command -v micromamba >/dev/null 2>&1 ||
     die "micromamba is missing, which installs the servers for the backup tests: see https://mamba.readthedocs.io"
-  say "installing SeaweedFS, OpenSSH, rclone and restic into $into"
+  say "installing SeaweedFS, MinIO, OpenSSH, rclone and restic into $into"
   micromamba create --yes --quiet --prefix "$into" --override-channels --channel conda-forge \
-    seaweedfs=4.18 'openssh>=9.8' rclone restic=0.18 >&2 || die "micromamba did not install the servers"
+    seaweedfs=4.18 minio-server=2025.01.20 'openssh>=9.8' rclone restic=0.18 >&2 || die "micromamba did not install the servers"
   # Tests put this folder on the PATH, so it has no other program.
   mkdir -p "$into/new-restic" && ln -sf ../bin/restic "$into/new-restic/restic"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The parts of `scripts/test --long`. Source common.sh and phases.sh first.
+# The parts of `scripts/test --long`. Source common.sh, phases.sh and long-results.sh first.
 
 declare -a all_parts=()
 declare -A command_of=() filter_of=()
@@ -30,6 +30,7 @@ tests_part chats-openclaw '^customers::slow_openclaw' openclaw
 tests_part chats-whatsapp '^customers::slow_whatsapp' openclaw
 tests_part guests-openclaw '^customers::slow_guests_of_openclaw' openclaw
 tests_part guests-nanobot '^customers::slow_guests' nanobot chat-servers
+tests_part bad-day '^customers::slow_bad_day' openclaw nanobot
 tests_part soak '^customers::' last-release
 tests_part sick-leader '^sick_machines::.*of_the_leader$'
 tests_part sick-follower '^sick_machines::.*of_a_follower$'
@@ -38,6 +39,7 @@ tests_part sick-gateway '^sick_machines::' openclaw
 tests_part balance '^(long::)?balance::'
 tests_part upgrades '^long::(upgrade|stolen)::|^bills::.*upgrade' second-release third-release
 tests_part backups '^long::backups::' backup-servers openclaw
+tests_part backup-tls '^long::backup_tls::' backup-servers last-release
 tests_part backup-faults '^long::backup_faults::' backup-servers
 tests_part conversations '^nanobot::slow_' nanobot
 tests_part gateway-benchmarks '^long::benchmarks::(starts|moves|density|nanobots)$' openclaw nanobot
@@ -66,9 +68,16 @@ part whatsapp-cuts scripts/lib/openclaw/play whatsapp-cuts 100
 
 part fuzz-streams scripts/fuzz webhook provider output
 part fuzz-files scripts/fuzz archive manifest
+part fuzz-requests scripts/fuzz address json
+part fuzz-bots scripts/fuzz bot history
 
 part packages scripts/package --openclaw --runtime nanobot
-part machines-readme scripts/test-machine readme
+part release scripts/lib/test-release
+part cargo-install scripts/lib/test-cargo-install
+part machines-sources scripts/test-machine --guests 1 git index
+part machines-tutorial scripts/test-machine tutorial
+part machines-sick scripts/test-machine sick
+part machines-domain scripts/test-machine --guests 1 --slow 3 allowed-hosts setup domain
 part machines-openclaw scripts/test-machine --guests 1 --slow 12 runtime
 part machines-12 scripts/test-machine --guests 1 --slow 3 apart network limits doze task backup
 part machines-13 scripts/test-machine --guests 1 --slow 3 --debian 13 apart network limits doze task backup
@@ -164,13 +173,21 @@ check_long_run() {
   done
 }
 
-# Runs the named parts, or all parts, also after a failure: long_run PART...
+# Runs parts, also after a failure, and prints the results of all parts: long_run [--continue] PART...
 long_run() {
-  local name
+  local name commit result continues=''
+  local -i began
   local -a words
-  [ $# -gt 0 ] || set -- "${all_parts[@]}"
+  [ "$1" != --continue ] || { continues=yes && shift; }
+  commit=$(tested_commit)
   for name in "$@"; do
+    if [ -n "$continues" ] && has_passed "$name" "$commit"; then continue; fi
     read -r -a words <<<"${command_of[$name]}"
+    began=$SECONDS
+    record_result "$name" unfinished "$commit" -
     try_phase "$name" "${words[@]}"
+    if [[ " ${failed_phases[*]} " == *" $name "* ]]; then result=failed; else result=passed; fi
+    record_result "$name" $result "$commit" $((SECONDS - began))
   done
+  print_results "$commit" "${all_parts[@]}" || true
 }
