@@ -1,4 +1,4 @@
-# A support bot that everybody can reach by Telegram, see docs/guides/openclaw.md.
+# A support bot that everybody can reach by Telegram, see docs/guides/bots.md.
 #
 # Needs your provider's address and model below, and these values:
 #   fleet-cluster secret set support/provider < key.txt

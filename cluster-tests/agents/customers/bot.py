@@ -52,7 +52,7 @@ def telegram(method: str, **parameters: object) -> Any:
 
 
 def await_copy() -> None:
-    """Waits until another node has the HOME, as docs/guides/messages.md asks."""
+    """Waits until another node has the HOME, as docs/reference/messages.md asks."""
     end: float = time.monotonic() + SYNC_PATIENCE_S
     while post(NODE, "/home/sync", "", KEY, SYNC_PATIENCE_S) is None and time.monotonic() < end:
         time.sleep(RETRY_PAUSE_S)
