@@ -1,4 +1,4 @@
-# llama.cpp serves a model as an agent; see docs/guides/local-model.md.
+# llama.cpp serves a model as an agent; see docs/guides/models.md.
 #
 # Needs curl and llama.cpp on the nodes, and the address of a GGUF file in MODEL_URL.
 fleets:

@@ -71,7 +71,7 @@ fn a_python_agent_is_deployed_undone_and_served_by_a_local_model() {
     assert_said(&run(&steps[1]), 0, "fleet-setup: done");
     assert!(!cluster.ok(&ASK).contains("new"));
 
-    assert_said(&run(&blocks("local-model", "sh")[0]), 0, "Paris");
+    assert_said(&run(&blocks("models", "sh")[0]), 0, "Paris");
     let lost = host_of(&cluster.agent("desk/helper"));
     bring(&cluster, "models/llama", lost % 3 + 1);
     cluster.ok(&["agent", "restart", "--now", "--no-wait", "models/llama"]);
