@@ -103,8 +103,9 @@ fn two_machines_and_a_witness_work_as_the_manual_says() {
     let cluster = Cluster::hosts(3);
     cluster.configure(3, "memory_bytes = 1_000_000_000\n");
     let mut cluster = cluster.form(3, "default");
-    let manual = read_checkout("docs/guides/voters.md");
+    let manual = read_checkout("docs/guides/install.md");
     let (_, section) = manual.split_once("## Two machines and a witness").unwrap();
+    let section = section.split("\n## ").next().unwrap();
     for line in section.lines().filter_map(|line| line.strip_prefix("fleet-cluster ")) {
         cluster.ok(&line.split_whitespace().take_while(|word| *word != "#").collect::<Vec<_>>());
     }
