@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "The loss of one more voter stops the cluster."
           command: "fleet-cluster node list"
-          guide: docs/guides/voters.md
+          guide: docs/guides/install.md
       - alert: FleetAgentRunsTwice
         expr: max(fleet_problems{reason="AGENT_RUNS_TWICE"}) > 0
         for: 0m
@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: "An agent reports a second live session."
           command: "fleet-cluster status"
-          guide: docs/guides/agent-down.md
+          guide: docs/guides/troubleshooting.md
       - alert: FleetFailoverPaused
         expr: max(fleet_problems{reason=~"MOVES_PAUSED|NODES_AWAITED"}) > 0
         for: 2m
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "Agents of lost nodes wait."
           command: "fleet-cluster status"
-          guide: docs/guides/failover-policy.md
+          guide: docs/guides/placement.md
       - alert: FleetAgentsAway
         expr: max by (fleet) (sum by (instance, fleet) (fleet_agents{state!~"ready|stopped"})) > 0
         for: 5m
@@ -43,7 +43,7 @@ groups:
         annotations:
           summary: "Agents of fleet {{ $labels.fleet }} are not ready."
           command: "fleet-cluster agent list {{ $labels.fleet }}"
-          guide: docs/guides/agent-down.md
+          guide: docs/guides/troubleshooting.md
       - alert: FleetCustomersUnserved
         expr: max by (reason) (fleet_problems{reason=~"AGENT_NOT_SERVING|AGENT_CHANNEL_DOWN|BUDGET_SPENT|ROUTE_BROKEN|MODEL_ENTRY_DOWN|WEBHOOKS_DOWN|NODE_COPIED"}) > 0
         for: 5m
@@ -59,7 +59,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is lost."
           command: "fleet-cluster events --node {{ $labels.node }}"
-          guide: docs/guides/node-down.md
+          guide: docs/guides/troubleshooting.md
       - alert: FleetNoRoomForALoss
         expr: max by (resource) (fleet_headroom_ratio) < 0
         for: 15m
@@ -75,7 +75,7 @@ groups:
         annotations:
           summary: "The disks or the network of the voters are slow."
           command: "fleet-cluster doctor"
-          guide: docs/guides/doctor.md
+          guide: docs/guides/troubleshooting.md
       - alert: FleetDiskLow
         expr: max by (node, disk) (fleet_node_disk_free_ratio) < 0.1
         for: 10m
@@ -83,7 +83,7 @@ groups:
         annotations:
           summary: "The disk {{ $labels.disk }} of {{ $labels.node }} is nearly full."
           command: "fleet-cluster node get {{ $labels.node }}"
-          guide: docs/guides/maintenance.md
+          guide: docs/guides/troubleshooting.md
       - alert: FleetWorkAtRisk
         expr: max by (reason) (fleet_problems{reason=~"HOME_.*|BACKUP_.*"}) > 0
         for: 15m

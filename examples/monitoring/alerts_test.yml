@@ -22,7 +22,7 @@ tests:
             exp_annotations:
               summary: Agents of fleet shop are not ready.
               command: fleet-cluster agent list shop
-              guide: docs/guides/agent-down.md
+              guide: docs/guides/troubleshooting.md
   - name: no metrics at all count as no leader
     input_series: []
     promql_expr_test:
