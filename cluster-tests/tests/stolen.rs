@@ -1,5 +1,5 @@
 //! A worker has no access to the backups or to the HOMEs of other nodes, and the commands of
-//! `docs/guides/stolen.md` replace the key and the password.
+//! `docs/guides/lost-quorum.md` replace the key and the password.
 
 use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
