@@ -69,7 +69,7 @@ enum Command {
         /// Address of the page, like `https://fleet.example.com`
         #[arg(long, value_parser = public_address)]
         url: Uri,
-        /// Let the browser read the logs of agents, which may have the messages of customers
+        /// Let the browser read the logs of agents, which may have the messages of guests
         #[arg(long)]
         logs: bool,
     },
