@@ -5,6 +5,7 @@ packaging/runtimes/nanobot/acceptance in PYTHONPATH.
 """
 
 import asyncio
+import resource
 import shutil
 import time
 from collections.abc import Callable
@@ -71,6 +72,20 @@ def an_old_and_repeated_press_of_a_button_gets_one_answer(gateway: Gateway) -> N
     assert gateway.services()["turns"].count("Q15") == 1
 
 
+def messages_wait_while_the_disk_takes_no_writes(gateway: Gateway) -> None:
+    assert gateway.process
+    begin_held_turn(gateway, "Q20")
+    gateway.until("acknowledgements", lambda: not gateway.services()["unacknowledged"])
+    usual = resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE)
+    resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE, (0, usual[1]))
+    gateway.services(hold=[], customer=21, text="Q21")
+    # No event shows that the gateway holds an acknowledgement back.
+    time.sleep(1)
+    assert gateway.services()["unacknowledged"], gateway.services()
+    resource.prlimit(gateway.process.pid, resource.RLIMIT_FSIZE, usual)
+    gateway.await_texts("A20", "A21")
+
+
 def customers_get_only_answers_and_each_once(gateway: Gateway) -> None:
     gateway.services(customer=1, text="Q17 look first")
     gateway.await_texts("A17")
@@ -131,6 +146,7 @@ SCENES: list[Callable[[Gateway], None]] = [
     a_final_refusal_is_counted,
     a_follow_up_does_not_swallow_the_previous_answer,
     an_old_and_repeated_press_of_a_button_gets_one_answer,
+    messages_wait_while_the_disk_takes_no_writes,
     customers_get_only_answers_and_each_once,
     stopped_and_ignored_messages_do_not_wait,
 ]

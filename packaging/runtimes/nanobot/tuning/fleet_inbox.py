@@ -6,14 +6,16 @@ a message is in HOME until its answer is (`fleet_questions`), and the answer unt
 it (`fleet_outbox`). The module of a channel holds back the acknowledgement until HOME has a copy.
 """
 
+import sys
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from fleet_outbox import is_event
 from fleet_patch import Function, find, replaces, require_attributes, with_channel
-from fleet_questions import ENDS, STORED_MAX, Inbox, TurnEnded
+from fleet_questions import ENDS, KEY, STORED_MAX, Inbox, TurnEnded
 from fleet_service import WATCHED
+from fleet_store import is_disk_failure
 
 MANAGER: str = "nanobot.channels.manager:ChannelManager"
 AGENT: str = "nanobot.agent.loop:AgentLoop"
@@ -43,6 +45,7 @@ class ChannelBus:
 
 def apply() -> None:
     require_attributes(AGENT, "_active_tasks", "_running", "_extra_hooks")
+    require_attributes(AGENT, "_preserve_inflight_turns_on_shutdown")
     find(f"{AGENT}.register_runtime_context_provider")
     find(f"{MANAGER}._send_once")
     follow_start()
@@ -111,6 +114,16 @@ def follow_turns() -> None:
         if keys:
             inbox().end_after_answers(keys)
         return result
+
+    # nanobot calls this while it handles the exception that has ended a turn.
+    @replaces("nanobot.agent.turn_delivery:TurnDelivery", "fail")
+    async def fail(original: Function, turn: Any, **named: Any) -> None:
+        if opened and is_disk_failure(sys.exception()):
+            keys = [turn.input_message.metadata.get(KEY), *opened.in_turn(turn.session_key)]
+            if opened.postpone(keys):
+                await turn.complete(None, **named)
+                return
+        await original(turn, **named)
 
     # The agent calls this at least once a second, and only after it has dispatched each message.
     @replaces("nanobot.bus.queue:MessageBus", "consume_inbound")

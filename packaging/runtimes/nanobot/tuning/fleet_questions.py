@@ -20,6 +20,8 @@ ENDS: str = "_fleet_ends"
 # The services keep further messages while this many questions and answers wait.
 STORED_MAX: int = 1000
 ROOM_PAUSE_S: float = 1
+# The pause before a turn runs again doubles, because a nearly full disk takes only small files.
+FIRST_RERUN_PAUSE_S: float = 2
 COMMAND: re.Pattern[str] = re.compile(r"\s*/[\w-]+(@\w+)?(\s|$)")
 ID_NAMES: tuple[str, ...] = ("message_id", "event_id", "callback_query_id", "uid")
 
@@ -41,6 +43,7 @@ class Question:
     is_read: bool = False
     # The parts of an answer that have reached the limit of output tokens.
     answer_so_far: str = ""
+    disk_failures: int = 0
 
 
 def key_of(message: Any) -> str:
@@ -55,7 +58,7 @@ class Inbox:
     def __init__(self, agent: Any, manager: Any) -> None:
         self.agent: Any = agent
         self.manager: Any = manager
-        self.store: Store = Store()
+        self.store: Store = Store(lambda: agent._preserve_inflight_turns_on_shutdown)
         self.outbox: Outbox = Outbox(self.store, manager)
         self.questions: dict[str, Question] = {}
 
@@ -131,6 +134,28 @@ class Inbox:
             await admission.wait_until_open()
         await self.agent.bus.publish_inbound(question.message)
         question.is_published = True
+
+    def postpone(self, keys: list[str]) -> bool:
+        """Lets a turn run again once the disk works, unless the disk has ended it too often."""
+        failed = [it for key, it in self.questions.items() if key in keys]
+        if not failed or failed[0].disk_failures >= ATTEMPTS_MAX:
+            return False
+        for question in failed:
+            question.is_published = question.is_in_turn = question.is_read = False
+            question.answer_so_far = ""
+            question.disk_failures += 1
+        spawn(self.publish_again(failed))
+        return True
+
+    async def publish_again(self, questions: list[Question]) -> None:
+        await asyncio.sleep(FIRST_RERUN_PAUSE_S * 2 ** (questions[0].disk_failures - 1))
+        # This write shows when the disk works.
+        self.store.write_known()
+        await self.store.written()
+        for question in questions:
+            # The owner may have erased the conversation meanwhile.
+            if question.message.metadata[KEY] in self.questions:
+                await self.publish(question)
 
     async def note_turn(self, request: Any) -> None:
         """Notes that a turn has taken a question, at its start or as a follow-up."""

@@ -13,15 +13,17 @@
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
 
 One thread makes all changes in the order of the calls. So a copy or a crash never shows a later
-change without the earlier ones, and a slow disk does not block the gateway.
+change without the earlier ones, and a slow disk does not block the gateway. The thread repeats a
+write that fails, so that no message is acknowledged while the disk is full.
 """
 
 import asyncio
+import errno
 import hashlib
 import json
 import os
 import time
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
@@ -36,6 +38,14 @@ ATTEMPTS_MAX: int = 5
 KNOWN_MAX: int = 2000
 COPY_TIMEOUT_S: float = 30
 COPY_PAUSE_S: float = 0.5
+WRITE_PAUSE_S: float = 0.5
+DISK_ERRORS: set[int] = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO}
+SQLITE_DISK_ERRORS: tuple[str, ...] = (
+    "SQLITE_FULL",
+    "SQLITE_IOERR",
+    "SQLITE_READONLY",
+    "SQLITE_CANTOPEN",
+)
 
 # The event loop keeps only weak references to tasks.
 background: set[asyncio.Task[None]] = set()
@@ -68,20 +78,23 @@ def storable(message: Any, *fields: str) -> dict[str, Any]:
 
 def write_durably(path: Path, text: str) -> None:
     draft = path.with_suffix(".new")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with draft.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file)
+    draft.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with draft.open("w") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file)
-        draft.replace(path)
-        folder = os.open(path.parent, os.O_RDONLY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
-    except OSError as error:
-        warn(f"{path} is only in memory: {error}")
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+def is_disk_failure(error: BaseException | None) -> bool:
+    if isinstance(error, OSError):
+        return error.errno in DISK_ERRORS
+    return str(getattr(error, "sqlite_errorname", "")).startswith(SQLITE_DISK_ERRORS)
 
 
 def request_copy() -> None:
@@ -105,7 +118,8 @@ def request_copy() -> None:
 class Store:
     """The folder of the inbox."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
+        self.is_stopping: Callable[[], bool] = is_stopping
         self.folder: Path = Path.home() / ".nanobot/inbox"
         self.writer: ThreadPoolExecutor = ThreadPoolExecutor(1)
         self.copying: asyncio.Lock = asyncio.Lock()
@@ -142,7 +156,22 @@ class Store:
 
     def write(self, path: Path, content: object) -> None:
         self.note_change()
-        self.writer.submit(write_durably, path, json.dumps(content, default=str))
+        self.writer.submit(self.write_until_stored, path, json.dumps(content, default=str))
+
+    def write_until_stored(self, path: Path, text: str) -> None:
+        has_warned = False
+        while True:
+            try:
+                write_durably(path, text)
+                return
+            except OSError as error:
+                if not has_warned:
+                    warn(f"messages wait until {path} can be written: {error}")
+                has_warned = True
+            # An orderly stop would wait for this write. The next process resumes as after a crash.
+            if self.is_stopping():
+                os._exit(1)
+            time.sleep(WRITE_PAUSE_S)
 
     def remove(self, path: Path) -> None:
         self.note_change()
@@ -152,6 +181,9 @@ class Store:
         self.known[key] = None
         if len(self.known) > KNOWN_MAX:
             del self.known[next(iter(self.known))]
+        self.write_known()
+
+    def write_known(self) -> None:
         self.write(self.folder / "known.json", list(self.known))
 
     async def written(self) -> None:
