@@ -1,6 +1,6 @@
 // Tests the tuning's own logic on a mock clock, without OpenClaw.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { EventEmitter } from "node:events";
 import fs from "node:fs";
 import { createRequire } from "node:module";
@@ -94,6 +94,22 @@ test("records of format 1 go on, beside a damaged file", async () => {
   const find = (remoteJid) => sender.find({ id, remoteJid }, { signalRepository });
   assert.match(await find("9915550101:2@lid"), /answer 1/);
   assert.equal(await find("9915550102@lid"), undefined);
+});
+
+test("a failed write ends the gateway, unless the disk still takes smaller writes", () => {
+  const record = 'new (require("./records.cjs").Records)("a").put({ id: "x".repeat(2e6) })';
+  const row = `require("./failed-disk.cjs").watchDatabases("${HOME}");
+    const database = new sqlite.DatabaseSync("${HOME}/" + process.pid);
+    assert.throws(() => database.exec("create table a as select zeroblob(2e6)"))`;
+  for (const script of [record, row]) {
+    const ends = [0, 1e6].map((bytes) => {
+      const code = `const sqlite = require("node:sqlite"); ${script}`;
+      const command = [`--fsize=${bytes}`, process.execPath, "-e", `{${code}}`];
+      const { signal, status } = spawnSync("prlimit", command, { cwd: TUNING });
+      return signal ?? status;
+    });
+    assert.deepEqual(ends, ["SIGKILL", 0], script);
+  }
 });
 
 test("a chat keeps its order, and waits neither for a hung chat nor for a refusal", async () => {

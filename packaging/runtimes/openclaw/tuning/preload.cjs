@@ -135,6 +135,7 @@ try {
   APPLIED.delete("cache");
   console.error(`the gateway starts without the node's compile cache: ${error.message}`);
 }
+if (APPLIED.has("delivery")) require("./failed-disk.cjs").watchDatabases(ENVIRONMENT.HOME);
 const edits = editModules();
 try {
   const usesByteCode = APPLIED.has("cache");

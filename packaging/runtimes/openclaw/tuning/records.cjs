@@ -3,6 +3,7 @@
 const { hash } = require("node:crypto");
 const fs = require("node:fs");
 const path = require("node:path");
+const { endIfDiskFails } = require("./failed-disk.cjs");
 
 const FORMAT = 1;
 const ROOT = path.join(process.env.HOME ?? "", ".openclaw/fleet");
@@ -18,7 +19,7 @@ const decodeBytes = (_, value) =>
   typeof value?.$bytes === "string" ? Buffer.from(value.$bytes, "base64") : value;
 
 /**
- * The records of one folder, oldest first. If the disk fails, a record still lives in memory.
+ * The records of one folder, oldest first. If a single write fails, its record still lives in memory.
  * @template {{ id: string, atMs: number }} Item
  */
 class Records {
@@ -92,6 +93,7 @@ class Records {
     try {
       this.putOrThrow(record);
     } catch (error) {
+      endIfDiskFails();
       console.error(`a message is only in memory, and a restart would lose it: ${error.message}`);
     }
   }
