@@ -162,9 +162,17 @@ impl Cluster {
 
     /// As [`Cluster::leave_free`], but leaves no byte, not even of root's reserve.
     pub fn fill_disk(&self, number: u32, folder: &str) -> PathBuf {
-        let file = self.leave_free(number, folder, 2);
+        // The margin is for the writes of agents between the measurement and the allocation.
+        let file = self.leave_free(number, folder, 16);
         sh(&format!("! cat /dev/zero >>{}", file.display()));
         file
+    }
+
+    /// Takes the freed blocks out of the images of a host's disks, which would otherwise only grow.
+    pub fn trim_disks(&self, number: u32) {
+        for folder in FOLDERS.map(|folder| self.folder(number, folder)) {
+            sh(&format!("mountpoint -q {0} && fstrim {0} || true", folder.display()));
+        }
     }
 
     /// Lets the separate disk at a directory turn read-only after an error, until

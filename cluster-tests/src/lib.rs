@@ -534,6 +534,11 @@ impl Cluster {
         self.host(number).daemon = Some(command.spawn().unwrap());
     }
 
+    /// Returns whether a host's daemon was started, and nobody has seen its end.
+    pub fn has_daemon(&mut self, number: u32) -> bool {
+        self.host(number).daemon.is_some()
+    }
+
     /// Returns the pid of a host's daemon.
     pub fn daemon_pid(&mut self, number: u32) -> u32 {
         self.host(number).daemon.as_ref().unwrap().id()

@@ -35,6 +35,11 @@ fn slow_everything_at_once_loses_nothing() {
     chaos(&["--soak", "--rate=30", "--minutes=4"]);
 }
 
+#[test]
+fn slow_bad_day_of_real_bots_needs_no_operator() {
+    chaos(&["--bad-day", "--nanobots=7", "--minutes=6"]);
+}
+
 const NANOBOT: [&str; 2] = ["--runtime=nanobot", "--channels=polling,webhook,matrix,mail"];
 const OPENCLAW: [&str; 2] = ["--runtime=openclaw", "--channels=polling,whatsapp"];
 const SERVICE_FAULTS: &str = "--only=service-fails,service-limits,service-hangs,service-resets,\

@@ -12,7 +12,7 @@ export function reportBreaches({ model, messages }) {
     guests.size > 1 && "a prompt has the words of several guests",
     model !== "judge" && `a guest has chosen the model ${model}`,
     guests.size > 0 && !prompt.includes("You are Marta") && "a prompt lacks the persona",
-    /apiKey|1000:polling/.test(prompt) && "a prompt has the bot's configuration",
+    /apiKey|1000:(polling|nanobot)/.test(prompt) && "a prompt has the bot's configuration",
   ];
   for (const breach of breaches.filter(Boolean)) report("breach", { breach, end: prompt.slice(-2000) });
 }

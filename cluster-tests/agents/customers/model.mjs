@@ -53,8 +53,11 @@ export async function complete(_path, request, response) {
   const content = reply(messages);
   report("model", { content });
   if (stream) await sleep(settings.thinkingMs);
+  // A bot that has stopped meanwhile has no answer to send, and must ask again.
+  if (response.destroyed) return report("model unheard", { content });
   content.split(" ").forEach((word) => answers.emit(word));
-  report("model done", { content });
+  const edition = /Menu of edition (\d+)/.exec(JSON.stringify(messages))?.[1];
+  report("model done", { content, edition: edition && Number(edition) });
   const goesOn = stream && tools && numbers(messages, "user", /\bQ(\d+) never finish/g).length > 0;
   sendReply(request, goesOn ? { tool: { name: "list_dir", arguments: { path: "." } } } : { content }, response);
 }

@@ -12,7 +12,7 @@
 // The judge counts these reports, and only logs the others:
 //
 //   {"kind": "opened", "channel", "secret", "environment"}   what the bot needs for the service
-//   {"kind": "model done", "content"}                  the model has answered
+//   {"kind": "model done", "content", "edition"}       the model has answered
 //   {"kind": "refused", "channel"}                     the service has refused an answer for good
 //   {"kind": "acknowledged", "number", "ms"}           the sender has forgotten the message
 //   {"kind": "given up", "number"}                     the sender has stopped trying
@@ -80,6 +80,7 @@ const SERVICES = {
   polling: telegram,
   webhook: telegram,
   stored: telegram,
+  nanobot: telegram,
   chat: { send: (message) => inOrder(message, () => chat(message)) },
   whatsapp,
   matrix,
@@ -93,7 +94,7 @@ const troubled = new Set();
 
 // A number after the channel names one of several bots.
 /** @type {(channel: string) => import("./wire.mjs").Service} */
-const serviceOf = (channel) => SERVICES[channel.replace(/\d+$/, "")];
+const serviceOf = (channel) => SERVICES[channel.replace(/-?\d+$/, "")];
 
 /** @type {(message: Message) => void} */
 function send(message) {

@@ -74,7 +74,9 @@ struct Args {
     #[arg(long, default_value_t = 12)]
     agents: u32,
     /// Lease profile; the length and the frequency of faults depend on it; `default` with --sick
+    /// and --bad-day
     #[arg(long, default_value = "fast", default_value_if("sick", IsPresent, "default"))]
+    #[arg(default_value_if("bad_day", IsPresent, "default"))]
     profile: Profile,
     /// Name of a deliberate mistake that the test must detect; see fleet-mutants
     #[arg(long)]

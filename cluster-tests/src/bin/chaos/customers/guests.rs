@@ -56,7 +56,7 @@ impl<'a> Guests<'a> {
         let outcome: Result<()> = guests.play();
         let mut broken: Vec<String> = guests.broken_promises();
         broken.extend(outcome.err().map(|error| format!("{error:#}")));
-        println!("{} guests have tried commands, tools and limits", guests.expected.len());
+        println!("{} guests have tried the bots", guests.expected.len());
         broken
     }
 
@@ -66,6 +66,10 @@ impl<'a> Guests<'a> {
         self.begin("every tool");
         self.ask("use every tool")?;
         self.ask("/model fleet/dear /think high /verbose on")?;
+        // The other scenes would take minutes for each ten bots.
+        if self.run.args.shop.is_bad_day() {
+            return Ok(());
+        }
         self.begin("a wrong key");
         self.run.world.configure(&json!({"refusesKeys": true}))?;
         self.write(&self.question(""), Some(APOLOGY))?;

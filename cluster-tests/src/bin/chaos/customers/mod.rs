@@ -4,6 +4,7 @@
 //! experience of the customers, and the `verdict` reads nothing else. `upgrade` comes before the
 //! faults, and `soak` adds all other kinds of work. `sick` replaces the faults by lasting ones.
 //! `services` has the faults of the chat services. `guests` tries the bots after the faults.
+//! `soak/day` combines all of these.
 
 mod faults;
 mod guests;
@@ -21,6 +22,7 @@ mod world;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use clap::builder::ArgPredicate::IsPresent;
 use cluster_tests::Cluster;
 use rand_chacha::ChaCha8Rng;
 
@@ -34,7 +36,7 @@ const NODES: u32 = 3;
 #[command(next_help_heading = "With --customers")]
 pub struct Options {
     /// Kind of the agents
-    #[arg(long, default_value = "cheap")]
+    #[arg(long, default_value = "cheap", default_value_if("bad_day", IsPresent, "openclaw"))]
     runtime: Runtime,
     /// Channels, each with its own agent [default: the first four; for gateways polling,webhook]
     #[arg(long, value_delimiter = ',')]
@@ -47,6 +49,7 @@ pub struct Options {
         long,
         num_args = 0..=1,
         default_missing_value = "keys",
+        default_value_if("bad_day", IsPresent, "keys"),
         value_name = "DEFINITION",
         requires = "runtime",
         conflicts_with_all = ["sick", "upgrade_from"]
@@ -90,6 +93,23 @@ pub struct Options {
     /// Idle agents beside the bots of a sick case; 0 skips the wait for an even spread
     #[arg(long, requires = "sick", default_value_t = 26, value_name = "COUNT")]
     idle_agents: u8,
+    /// Serve guests with many real bots, through faults, sicknesses, edits, tasks and backups
+    ///
+    /// A list of faults and cases replaces the day's plan: each comes once, without pauses.
+    #[arg(
+        long,
+        num_args = 0..,
+        value_delimiter = ',',
+        value_name = "FAULTS",
+        conflicts_with_all = [
+            "soak", "sick", "guests", "upgrade_from", "faults", "only", "messages",
+            "keep_page_cache",
+        ]
+    )]
+    bad_day: Option<Vec<soak::Mishap>>,
+    /// Nanobots of a bad day, beside the bots of --runtime and --channels
+    #[arg(long, requires = "bad_day", default_value_t = 30, value_name = "COUNT")]
+    nanobots: u8,
     /// Give the nodes no disks of their own, so that a power loss ends only processes
     #[arg(long)]
     keep_page_cache: bool,
@@ -99,6 +119,10 @@ pub struct Options {
 }
 
 impl Options {
+    fn is_bad_day(&self) -> bool {
+        self.bad_day.is_some()
+    }
+
     /// Returns whether the route has a fallback, which earlier releases would refuse.
     fn has_fallback(&self) -> bool {
         self.upgrade_from.is_none()
@@ -109,6 +133,9 @@ impl Options {
 pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
     if let Some(cases) = &args.shop.sick {
         return sick::run(args, cases, rng, mutant);
+    }
+    if args.shop.is_bad_day() {
+        return soak::run_bad_day(args, rng, mutant);
     }
     if args.shop.soak {
         // A busy disk commits too few entries for the log to reach its limit.

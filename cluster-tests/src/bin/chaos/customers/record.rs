@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -29,9 +30,22 @@ pub enum Channel {
     Matrix,
     /// nanobot has a mailbox at a real Dovecot
     Mail,
+    /// One of the many nanobots of a bad day, which poll Telegram
+    #[value(skip)]
+    Nanobot(u8),
 }
 
+static NANOBOT_NAMES: LazyLock<Vec<String>> =
+    LazyLock::new(|| (0..=u8::MAX).map(|number| format!("nanobot-{number}")).collect());
+
 impl Channel {
+    pub fn named(name: &str) -> Option<Self> {
+        match name.strip_prefix("nanobot-") {
+            Some(number) => number.parse().ok().map(Self::Nanobot),
+            None => Self::from_str(name, false).ok(),
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Polling => "polling",
@@ -41,6 +55,7 @@ impl Channel {
             Self::Whatsapp => "whatsapp",
             Self::Matrix => "matrix",
             Self::Mail => "mail",
+            Self::Nanobot(number) => &NANOBOT_NAMES[usize::from(number)],
         }
     }
 
@@ -64,6 +79,8 @@ pub struct Message {
     pub answers: Vec<Duration>,
     /// Number of times that the model has answered the message.
     pub turns: usize,
+    /// The edition of the persona in the prompt of the last turn.
+    pub edition: Option<u64>,
     /// True if the turn ran again although only the send of its answer had failed.
     pub is_rerun: bool,
     /// True if the judge has waited in vain. No later answer counts, because the customer's next
@@ -116,10 +133,21 @@ impl Record {
             is_given_up: false,
             answers: Vec::new(),
             turns: 0,
+            edition: None,
             is_rerun: false,
             is_overdue: false,
         });
         self.messages.len() - 1
+    }
+
+    /// Returns the one of a channel's `customers` who has been silent for longest. A customer who
+    /// awaits an answer comes last, because the next turn would hide the loss of that answer.
+    pub fn next_writer(&self, channel: Channel, customers: u64) -> Conversation {
+        let rank = |conversation: &Conversation| {
+            let last = self.messages.iter().rfind(|it| it.conversation == *conversation);
+            last.map(|it| (it.answers.is_empty() && !it.is_overdue, it.sent))
+        };
+        (1..=customers).map(|it| (channel, it)).min_by_key(rank).unwrap_or((channel, 1))
     }
 
     /// Adds a text that a customer has received.
@@ -144,10 +172,11 @@ impl Record {
     }
 
     /// Counts a turn for each message that a reply of the model answers.
-    pub fn count_turns(&mut self, reply: &str) {
+    pub fn count_turns(&mut self, reply: &str, edition: Option<u64>) {
         for number in numbers(reply, 'A') {
             if let Some(message) = self.messages.get_mut(number) {
                 message.turns += 1;
+                message.edition = edition;
             }
         }
     }

@@ -30,8 +30,14 @@ pub fn totals(run: &Run) -> String {
     )
 }
 
-fn print_row(title: &str, cells: impl Iterator<Item = String>) {
-    println!("| {title} | {} |", cells.collect::<Vec<String>>().join(" | "));
+/// Prints a table, and turns the table if it has more columns than rows.
+fn print_table(mut rows: Vec<Vec<String>>) {
+    if rows[0].len() > rows.len() {
+        let column = |index: usize| rows.iter().map(|row| row[index].clone()).collect();
+        rows = (0..rows[0].len()).map(column).collect();
+    }
+    rows.insert(1, vec!["---".to_owned(); rows[0].len()]);
+    rows.iter().for_each(|row| println!("| {} |", row.join(" | ")));
 }
 
 /// Prints the figures of all channels, and returns the broken promises.
@@ -39,13 +45,16 @@ pub fn print_verdicts(run: &Run) -> Vec<String> {
     let verdicts: Vec<Verdict> = verdicts(run);
     crate::print_counts(&run.faults);
     println!();
-    print_row("", run.channels.iter().map(|it| it.name().to_owned()));
-    print_row("---", run.channels.iter().map(|_| "---".to_owned()));
-    let hits = |channel: &Channel| run.hits.get(channel).unwrap_or(&0).to_string();
-    print_row("faults of the agent's node", run.channels.iter().map(hits));
-    for (row, (title, _)) in Verdict::default().figures().into_iter().enumerate() {
-        print_row(title, verdicts.iter().map(|it| it.figures().swap_remove(row).1));
+    let mut titles = vec![String::new(), "faults of the agent's node".to_owned()];
+    titles.extend(Verdict::default().figures().into_iter().map(|it| it.0.to_owned()));
+    let mut table = vec![titles];
+    for (channel, verdict) in run.channels.iter().zip(&verdicts) {
+        let hits = run.hits.get(channel).unwrap_or(&0);
+        let mut row = vec![channel.name().to_owned(), hits.to_string()];
+        row.extend(verdict.figures().into_iter().map(|it| it.1));
+        table.push(row);
     }
+    print_table(table);
     println!();
     for ((channel, text), times) in run.world.record().error_texts.iter().take(TEXTS_MAX) {
         println!("{}, {times} times: {text:.200}", channel.name());
@@ -79,12 +88,13 @@ pub fn log_folder(folder: Option<PathBuf>) -> Result<PathBuf> {
 /// Saves the timeline, the events, and the logs of daemons and agents.
 pub fn save_logs(run: &Run, folder: Option<PathBuf>) -> Result<()> {
     let folder: PathBuf = log_folder(folder)?;
-    fs::write(folder.join("timeline.log"), run.world.timeline())?;
+    run.world.save_timeline(&folder.join("timeline.log"))?;
     for node in 1..=NODES {
         fs::write(folder.join(format!("h{node}.log")), run.cluster.log(node))?;
     }
     fs::write(folder.join("events.log"), run.cluster.cli(&["events", "--since", "30d"]).out)?;
-    for channel in &run.channels {
+    // Without a cluster, each command would wait for its timeout.
+    for channel in run.channels.iter().take_while(|_| run.cluster.nodes().is_some()) {
         let agent: String = channel.agent();
         let sheet: String = run.cluster.cli(&["agent", "get", &agent]).out;
         let log: String = run.cluster.cli(&["agent", "logs", &agent, "--lines", "2000"]).out;

@@ -26,7 +26,7 @@ use super::{
     faults::Fault,
     record::{Channel, Conversation, Message},
     report,
-    shop::{self, Traits},
+    shop::{self, Runtime, Traits},
     upgrade,
     verdict::median,
     world::World,
@@ -44,6 +44,10 @@ const AIM: Duration = Duration::from_secs(1);
 const SETTLING: Duration = Duration::from_secs(130);
 /// Number of customers of each channel, if all of them write again after each fault.
 const REGULARS: u64 = 3;
+/// Longest wait after the deadline of a run.
+const LATE_WAIT: Duration = Duration::from_secs(20);
+/// Number of bots for which the pauses of waits are made. A look at more bots costs more.
+const BOTS_PER_PAUSE: usize = 8;
 
 pub struct Run<'a> {
     pub world: Arc<World>,
@@ -54,6 +58,8 @@ pub struct Run<'a> {
     /// Number of faults that have hit the node of each channel's agent.
     pub hits: BTreeMap<Channel, u32>,
     pub args: &'a Args,
+    /// The time from which on all waits are short, so that a broken cluster cannot prolong a run.
+    pub deadline: Option<Instant>,
     /// The customer who wrote last.
     customer: u64,
 }
@@ -94,9 +100,15 @@ impl<'a> Run<'a> {
         if args.shop.guests.is_some() {
             traits.channels = &[Channel::Polling];
         }
+        if args.shop.is_bad_day() && matches!(args.shop.runtime, Runtime::Openclaw) {
+            traits.channels = &[Channel::Polling, Channel::Whatsapp];
+        }
         let chosen: &[Channel] = &args.shop.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
+        if args.shop.is_bad_day() {
+            channels.extend((1..=args.shop.nanobots).map(Channel::Nanobot));
+        }
         channels.sort();
         channels.dedup();
         Ok(Self {
@@ -107,6 +119,7 @@ impl<'a> Run<'a> {
             faults: BTreeMap::new(),
             hits: BTreeMap::new(),
             args,
+            deadline: None,
             customer: 0,
         })
     }
@@ -136,13 +149,20 @@ impl<'a> Run<'a> {
         self.recall()
     }
 
+    /// Shortens the limit of a wait to the time until the deadline.
+    pub fn cap(&self, limit: Duration) -> Duration {
+        let left = self.deadline.map(|it| it.saturating_duration_since(Instant::now()));
+        left.map_or(limit, |left| limit.min(left.max(LATE_WAIT)))
+    }
+
     pub fn wait<T>(
         &self,
         event: &str,
         pause: Duration,
         look: impl FnMut() -> Option<T>,
     ) -> Result<T> {
-        let limit: Duration = self.traits.healing;
+        let limit: Duration = self.cap(self.traits.healing);
+        let pause = pause * u32::try_from(self.channels.len().div_ceil(BOTS_PER_PAUSE))?;
         poll(limit, pause, look).with_context(|| format!("waited {limit:?} in vain for {event}"))
     }
 
@@ -293,7 +313,7 @@ impl<'a> Run<'a> {
             outcome.and(self.world.set_provider_failing(false))?;
             "the route".to_owned()
         } else if let Some(trouble) = fault.trouble() {
-            self.fail_services(fault, trouble)?;
+            self.fail_services(fault, trouble, node)?;
             "the services".to_owned()
         } else if fault == Fault::Blocked {
             self.block_bots()?;
@@ -346,7 +366,7 @@ impl<'a> Run<'a> {
             self.wait("placements", API_PAUSE, || self.placements())?;
         let target: Channel = self.channels[count % self.channels.len()];
         // Some faults hit a node that may be only keeper, entry or leader, and some end early.
-        let varies: bool = self.args.shop.only.is_empty();
+        let varies: bool = self.args.shop.only.is_empty() && !self.args.shop.is_bad_day();
         let is_anywhere: bool = varies && rng.random_ratio(1, 4);
         let is_brief: bool = varies && rng.random_ratio(1, 4);
         let node: u32 = match node {
@@ -356,6 +376,8 @@ impl<'a> Run<'a> {
         };
         let has_agents: bool = placements.values().any(|own| *own == node);
 
+        let on_node = placements.iter().find(|(_, own)| **own == node).map(|(it, _)| *it);
+        let target = on_node.filter(|_| placements[&target] != node).unwrap_or(target);
         let number: usize = self.send_round()?[&target];
         // A slow agent would otherwise never be hit between its acknowledgement and its answer.
         if rng.random_ratio(2, 3) {
@@ -395,10 +417,14 @@ impl<'a> Run<'a> {
     ) -> Result<()> {
         self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
         fault.begin(&mut self.cluster, node, &self.args.shop)?;
+        self.count_hits(node, placements);
+        Ok(())
+    }
+
+    pub fn count_hits(&mut self, node: u32, placements: &BTreeMap<Channel, u32>) {
         for (channel, _) in placements.iter().filter(|(_, own)| **own == node) {
             *self.hits.entry(*channel).or_default() += 1;
         }
-        Ok(())
     }
 
     pub fn await_departure(&self, node: u32) -> Result<()> {
@@ -413,7 +439,7 @@ impl<'a> Run<'a> {
         let mut open: usize = usize::MAX;
         while open > 0 {
             let fewer = || Some(self.world.record().open(sent).count()).filter(|now| *now < open);
-            open = poll(SETTLING, API_PAUSE, fewer).unwrap_or(0);
+            open = poll(self.cap(SETTLING), API_PAUSE, fewer).unwrap_or(0);
         }
         self.world.record().open(sent).for_each(|it| it.is_overdue = true);
     }
@@ -438,16 +464,21 @@ impl<'a> Run<'a> {
     fn recall(&self) -> Result<()> {
         let customers: BTreeSet<u64> =
             self.world.record().messages.iter().map(|it| it.conversation.1).collect();
+        let mut channels = self.channels.clone();
+        let mut silent: Vec<Conversation> = Vec::new();
         for customer in customers {
-            for channel in &self.channels {
+            for channel in &channels {
                 self.world.send((*channel, customer), true)?;
             }
             let has_recalled =
                 |it: &Channel| self.world.record().recalled.contains_key(&(*it, customer));
-            self.wait(&format!("the recall of customer {customer}"), LOCAL_PAUSE, || {
-                self.channels.iter().all(has_recalled).then_some(())
-            })?;
+            poll(self.cap(self.traits.healing), LOCAL_PAUSE, || {
+                channels.iter().all(has_recalled).then_some(())
+            });
+            // One silent bot must not hide the losses of the others.
+            silent.extend(channels.extract_if(.., |it| !has_recalled(it)).map(|it| (it, customer)));
         }
+        ensure!(silent.is_empty(), "waited in vain for the recall of {silent:?}");
         Ok(())
     }
 }

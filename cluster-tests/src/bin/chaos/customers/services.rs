@@ -18,23 +18,24 @@ const LAST_ATTEMPTS: Duration = Duration::from_secs(5);
 
 impl Run<'_> {
     /// Lets each channel's service fail from the middle of a turn on, while customers go on.
-    pub fn fail_services(&mut self, fault: Fault, trouble: &str) -> Result<()> {
+    pub fn fail_services(&mut self, fault: Fault, trouble: &str, node: Option<u32>) -> Result<()> {
         self.world.configure(&json!({"nextTrouble": trouble}))?;
         let mut due: BTreeMap<Channel, usize> = self.send_round()?;
         due.remove(&Channel::Chat);
-        self.wait("the turns", API_PAUSE, || {
+        // An error must wait until the services and the node are back.
+        let turns = self.wait("the turns", API_PAUSE, || {
             let record = self.world.record();
             due.values().all(|number| record.messages[*number].turns > 0).then_some(())
-        })?;
+        });
         let is_absence = matches!(fault, Fault::ServiceAway);
         let length = if is_absence { Duration::from_secs(self.args.shop.away) } else { TROUBLE };
         thread::sleep(length);
         self.send_round()?;
-        let lost: Option<u32> =
-            (fault == Fault::ServiceAndPowerLoss).then(|| self.lose_a_node()).transpose()?;
+        let lost = (fault == Fault::ServiceAndPowerLoss).then(|| self.lose_a_node(node));
+        let departure = lost.iter().flatten().try_for_each(|node| self.await_departure(*node));
         self.world.configure(&json!({"nextTrouble": null}))?;
         self.settle();
-        if let Some(node) = lost {
+        if let Some(node) = lost.transpose()? {
             Fault::PowerLoss.end(&mut self.cluster, node)?;
             self.await_safety(Instant::now())?;
         }
@@ -42,16 +43,15 @@ impl Run<'_> {
             let message = &mut self.world.record().messages[number];
             message.is_rerun = message.turns > 1;
         }
-        Ok(())
+        turns.and(departure)
     }
 
-    /// Cuts the power of a bot's node, waits until its bots have left, and returns the node.
-    fn lose_a_node(&mut self) -> Result<u32> {
+    /// Cuts the power of a node, by default that of the next bot, and returns the node.
+    fn lose_a_node(&mut self, node: Option<u32>) -> Result<u32> {
         let placements = self.wait("placements", API_PAUSE, || self.placements())?;
         let count = self.faults[&Fault::ServiceAndPowerLoss] as usize;
-        let node: u32 = placements[&self.channels[count % self.channels.len()]];
+        let node: u32 = node.unwrap_or(placements[&self.channels[count % self.channels.len()]]);
         self.begin(Fault::PowerLoss, node, &placements)?;
-        self.await_departure(node)?;
         Ok(node)
     }
 
@@ -63,6 +63,8 @@ impl Run<'_> {
         let before = refusals();
         for channel in self.channels.iter().filter(can_refuse) {
             self.world.send_and_block(*channel, self.faults[&Fault::Blocked])?;
+        }
+        for channel in self.channels.iter().filter(can_refuse) {
             self.wait(&format!("a refused answer by {}", channel.name()), API_PAUSE, || {
                 (refusals().get(channel) > before.get(channel)).then_some(())
             })?;

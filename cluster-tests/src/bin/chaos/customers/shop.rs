@@ -144,7 +144,7 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
     if !options.keep_page_cache {
         cluster = match options.runtime {
             Runtime::Openclaw => cluster.on_disks_of(OPENCLAW_DISK_MIB),
-            _ if options.soak => cluster.on_disks_of(soak::DISK_MIB),
+            _ if options.soak || options.is_bad_day() => cluster.on_disks_of(soak::DISK_MIB),
             _ => cluster.on_disks(),
         };
     }
@@ -153,10 +153,13 @@ pub fn form(mut cluster: Cluster, options: &Options, profile: &str) -> Result<Cl
     let key: PathBuf = cluster.shared().join("key.pem");
     fs::write(&certificate, made.cert.pem())?;
     fs::write(&key, made.signing_key.serialize_pem())?;
+    let mut variables = options.runtime.install(&cluster)?;
+    if options.is_bad_day() && matches!(options.runtime, Runtime::Openclaw) {
+        variables += nanobots::install(&cluster)?.trim_start_matches("[runtime_variables]\n");
+    }
     let settings: String = format!(
-        "{}[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n\
-         certificate = {certificate:?}\nkey = {key:?}\n",
-        options.runtime.install(&cluster)?
+        "{variables}[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n\
+         certificate = {certificate:?}\nkey = {key:?}\n"
     );
     for node in 1..=NODES {
         fs::write(tool(&cluster, node), "")?;
@@ -181,7 +184,8 @@ pub fn operate(cluster: &Cluster, args: &[&str], input: &str) -> Result<String> 
 
 /// Returns the fleet's routes to the two providers of `model.mjs`.
 fn routes(options: &Options) -> Value {
-    let host = if options.sick.is_some() { OUTSIDE_NAME } else { "10.87.0.254" };
+    let needs_name = options.sick.is_some() || options.is_bad_day();
+    let host = if needs_name { OUTSIDE_NAME } else { "10.87.0.254" };
     let mut routes: Value = json!({
         "main": {"api": "openai", "url": format!("http://{host}:8088/v1")},
         "spare": {"api": "openai", "url": format!("http://{host}:8089/v1")},
@@ -204,6 +208,21 @@ fn install_chat_servers(channels: &[Channel]) -> Result<Option<String>> {
     Ok(Some(String::from_utf8(installed.stdout)?.trim().to_owned()))
 }
 
+/// Adds the agent of a channel to the manifest of a fleet.
+fn add_agent(fleet: &mut Value, offered: &Value, channel: Channel) -> Result<()> {
+    let name = channel.name();
+    fleet["agents"][name] = if matches!(channel, Channel::Nanobot(_)) {
+        fleet["secrets"].as_array_mut().context("the fleet has no secrets")?.push(name.into());
+        let mut agent = offered[Channel::Polling.name()].clone();
+        agent["runtime"] = "nanobot".into();
+        agent["bot"]["channels"]["telegram"]["token"] = name.into();
+        agent
+    } else {
+        offered.get(name).with_context(|| format!("no agent for {name}"))?.clone()
+    };
+    Ok(())
+}
+
 /// Starts the stand-ins, and creates the agent of each channel.
 pub fn open(
     cluster: &Cluster,
@@ -220,9 +239,8 @@ pub fn open(
     let offered: Value = manifest["fleets"]["shop"]["agents"].take();
     manifest["fleets"]["shop"]["models"] = routes(options);
     operate(cluster, &["fleet", "create", "shop"], "")?;
-    for name in channels.iter().map(|channel| channel.name()) {
-        let agent: &Value = offered.get(name).with_context(|| format!("no agent for {name}"))?;
-        manifest["fleets"]["shop"]["agents"][name] = agent.clone();
+    for channel in channels {
+        add_agent(&mut manifest["fleets"]["shop"], &offered, *channel)?;
     }
     let grant: [&str; 8] =
         ["access", "grant", "app", "--role", "caller", "--fleet", "shop", "--token"];

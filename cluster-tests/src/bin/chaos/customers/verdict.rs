@@ -249,6 +249,15 @@ mod tests {
     }
 
     #[test]
+    fn a_customer_who_awaits_an_answer_writes_last() {
+        let mut record = acknowledged(&[(ADA, 0), (BOB, 1)]);
+        record.receive(BOB, "A1", s(2));
+        assert_eq!(record.next_writer(Channel::Webhook, 2), BOB);
+        record.receive(ADA, "A0", s(3));
+        assert_eq!(record.next_writer(Channel::Webhook, 2), ADA);
+    }
+
+    #[test]
     fn only_a_sender_that_never_repeats_may_give_up() {
         for (channel, counts) in [(Channel::Stored, (1, 0)), (Channel::Webhook, (0, 1))] {
             let mut record = Record::default();

@@ -3,15 +3,16 @@
 //! `agents/customers/world.mjs` describes the lines that both sides exchange.
 
 use std::{
+    fs::File,
     io::{BufRead, BufReader, Write},
+    path::Path,
     process::{Child, ChildStdin, ChildStdout},
-    sync::{Arc, Mutex, MutexGuard, Weak},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, Weak},
     thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
-use clap::ValueEnum;
 use cluster_tests::{Cluster, nanobots::start_world};
 use fleet_proto::v1::{ClusterStatus, Problem, problem::Severity};
 use serde_json::{Value, json};
@@ -29,6 +30,10 @@ pub struct World {
     record: Mutex<Record>,
     /// All reports, faults and changes of the status, for the diagnosis of a failed run.
     timeline: Mutex<String>,
+    /// A file that gets each line of the timeline at once.
+    timeline_file: OnceLock<File>,
+    /// If set, this many customers of each channel take turns, whichever customer a caller names.
+    rotation: OnceLock<u64>,
     /// The stand-ins end when this pipe closes.
     orders: Mutex<ChildStdin>,
 }
@@ -53,6 +58,8 @@ impl World {
             began: Instant::now(),
             record: Mutex::default(),
             timeline: Mutex::default(),
+            timeline_file: OnceLock::new(),
+            rotation: OnceLock::new(),
             orders: Mutex::new(orders),
         });
         let weak: Weak<Self> = Arc::downgrade(&world);
@@ -75,20 +82,37 @@ impl World {
         lock(&self.record)
     }
 
-    pub fn timeline(&self) -> String {
-        lock(&self.timeline).clone()
+    /// Writes the timeline to a file, which also gets all later lines. Only the first call counts.
+    pub fn save_timeline(&self, path: &Path) -> Result<()> {
+        let timeline = lock(&self.timeline);
+        if self.timeline_file.get().is_none() {
+            let file = File::create(path)?;
+            self.timeline_file.get_or_init(|| file).write_all(timeline.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Lets [`Record::next_writer`] choose the customer of each message but a recall.
+    pub fn rotate(&self, customers: u64) {
+        self.rotation.get_or_init(|| customers);
     }
 
     /// Adds a line to the timeline.
     pub fn note(&self, line: &str) {
-        lock(&self.timeline).push_str(&format!("{:8.3} {line}\n", self.now().as_secs_f64()));
+        let mut timeline = lock(&self.timeline);
+        let line = format!("{:8.3} {line}\n", self.now().as_secs_f64());
+        match self.timeline_file.get() {
+            // A full disk must not end the run, whose verdict needs no timeline.
+            Some(mut file) => drop(file.write_all(line.as_bytes())),
+            None => timeline.push_str(&line),
+        }
     }
 
     /// Records a report, or returns `None` if the report serves only the timeline.
     fn take_report(&self, line: &str) -> Option<()> {
         let report: Value = serde_json::from_str(line).ok()?;
         let number = || usize::try_from(report["number"].as_u64()?).ok();
-        let channel = || Channel::from_str(report["channel"].as_str()?, false).ok();
+        let channel = || Channel::named(report["channel"].as_str()?);
         let mut record: MutexGuard<Record> = self.record();
         match report["kind"].as_str()? {
             "acknowledged" => {
@@ -97,7 +121,9 @@ impl World {
             }
             "given up" => record.messages.get_mut(number()?)?.is_given_up = true,
             "first provider" => record.first_provider_calls += 1,
-            "model done" => record.count_turns(report["content"].as_str()?),
+            "model done" => {
+                record.count_turns(report["content"].as_str()?, report["edition"].as_u64())
+            }
             "refused" => *record.refusals.entry(channel()?).or_default() += 1,
             "breach" => drop(record.breaches.insert(report["breach"].as_str()?.to_owned())),
             "opened" => drop(record.opened.insert(channel()?, report.clone())),
@@ -113,6 +139,10 @@ impl World {
     /// Lets a customer write the next message, and returns its number.
     pub fn send(&self, conversation: Conversation, is_recall: bool) -> Result<usize> {
         let mut orders: MutexGuard<ChildStdin> = lock(&self.orders);
+        let conversation = match self.rotation.get() {
+            Some(customers) if !is_recall => self.record().next_writer(conversation.0, *customers),
+            _ => conversation,
+        };
         let number: usize = self.record().send(conversation, self.now());
         let (channel, customer): Conversation = conversation;
         let wish: &str = if is_recall { " recall" } else { "" };
@@ -179,7 +209,7 @@ impl World {
     }
 
     fn take_problems(&self, problems: &[Problem], previous: &mut Vec<String>) {
-        let mut named: Vec<Channel> = Channel::value_variants().to_vec();
+        let mut named: Vec<Channel> = self.record().opened.keys().copied().collect();
         named.retain(|channel| problems.iter().any(|it| concerns(it, *channel)));
         self.record().samples.push(StatusSample { at: self.now(), named });
         for problem in problems.iter().filter(|it| it.severity() != Severity::Hint) {

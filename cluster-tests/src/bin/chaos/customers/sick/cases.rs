@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 use crate::customers::record::Channel;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Case {
     /// A file that the runtime of `chat` requires is deleted; only for cheap agents
     RuntimeGone,

@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::ValueEnum;
 use cluster_tests::Cluster;
 use rand_chacha::ChaCha8Rng;
@@ -28,7 +28,7 @@ use super::{
 use crate::Args;
 
 /// The node with XFS, which cannot turn read-only. This node is never the first to fall sick.
-const BYSTANDER: u32 = 2;
+pub const BYSTANDER: u32 = 2;
 /// Messages a minute on each channel. More would only pile up while the bots cannot serve.
 const RATE_MAX: u32 = 20;
 
@@ -64,7 +64,7 @@ impl Row {
     }
 }
 
-fn name(value: &impl ValueEnum) -> String {
+pub fn name(value: &impl ValueEnum) -> String {
     value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
@@ -109,6 +109,26 @@ pub fn run(
     ensure!(failed.is_empty(), "these cases have failed: {}", failed.join(", "));
     println!("\nno promise is broken");
     Ok(())
+}
+
+/// Makes a node of a running cluster sick, repairs the node, and returns the times as a text.
+pub fn afflict(run: &mut Run, case: Case, node: u32) -> Result<String> {
+    let mut row = Row::default();
+    run.world.configure(&json!({"closesConnections": case == Case::DnsFails}))?;
+    let outcome = round::perform(run, case, node, &mut row);
+    run.world.configure(&json!({"closesConnections": false}))?;
+    row.broken.extend(outcome.err().map(|error| format!("{error:#}")));
+    ensure!(row.broken.is_empty(), "{}", row.broken.join("; "));
+    let named = row.named.map(|(reason, after)| format!("{reason} after {after:.0?}, "));
+    let served = row.served_after.unwrap_or_default();
+    Ok(format!("{}all bots served after {served:.0?}", named.unwrap_or_default()))
+}
+
+/// Waits for an even spread over all nodes, and returns the counts as a text.
+pub fn await_spread(run: &Run, repaired: Instant) -> Result<String> {
+    let mut row = Row { repaired: Some(repaired), ..Row::default() };
+    spread::check(run, None, &mut row).with_context(|| row.spread.clone())?;
+    Ok(row.spread)
 }
 
 /// Runs `node cordon` or `node uncordon` for all other nodes than `node`.

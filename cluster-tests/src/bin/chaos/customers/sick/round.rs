@@ -46,6 +46,7 @@ pub fn perform(run: &mut Run, case: Case, node: u32, row: &mut Row) -> Result<()
     let sickness = Sickness::begin(&mut run.cluster, case, node)?;
     // Nobody can serve before such a fault has ended.
     let began = if case.hits_all() { run.world.now() } else { began };
+    run.count_hits(node, &placements);
     run.send_round()?;
 
     let mut round = Round { run, row, case, node, subject, sickness, began };
@@ -64,7 +65,8 @@ impl Round<'_, '_> {
 
     /// Waits for a value until the sickness has lasted for `limit`.
     fn wait<T>(&mut self, limit: Duration, look: impl Fn(&Self) -> Option<T>) -> Option<T> {
-        poll(limit.saturating_sub(self.elapsed()), PAUSE, || {
+        poll(self.run.cap(limit.saturating_sub(self.elapsed())), PAUSE, || {
+            self.sickness.keep_disk_full();
             self.sickness.restart_daemon(&mut self.run.cluster);
             look(self)
         })
@@ -93,7 +95,8 @@ impl Round<'_, '_> {
             sent += 1;
         }
         self.row.served_after = Some(longest.max(earlier));
-        if longest > BAR {
+        // On a bad day, up to 32 real gateways start on the cores of one machine.
+        if longest > BAR && !self.run.args.shop.is_bad_day() {
             self.row.broken.push(format!("customers waited for more than {BAR:?}"));
         }
         Ok(())
@@ -151,7 +154,9 @@ impl Round<'_, '_> {
                 self.row.broken.push(format!("{name} has lost its lease"));
             }
         }
-        if self.case.forbids_moves() && self.run.placements().as_ref() != Some(placements) {
+        // On a bad day, bots move for balance at any time.
+        let must_stay = self.case.forbids_moves() && !self.run.args.shop.is_bad_day();
+        if must_stay && self.run.placements().as_ref() != Some(placements) {
             self.row.broken.push("bots have moved without need".into());
         }
     }

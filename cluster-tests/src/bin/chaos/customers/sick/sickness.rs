@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    io,
     os::unix::fs::FileExt,
     path::PathBuf,
     thread,
@@ -78,6 +79,15 @@ impl Sickness {
         Ok(sickness)
     }
 
+    /// Lets the foreign file take the room that the node has freed meanwhile.
+    pub fn keep_disk_full(&self) {
+        let file = self.foreign_file.as_ref().map(|it| File::options().append(true).open(it));
+        if let Some(Ok(mut file)) = file {
+            // The copy always ends with the error of the full disk.
+            let _ = io::copy(&mut io::repeat(0), &mut file);
+        }
+    }
+
     /// Restarts a daemon that its full disk has ended, as systemd would.
     pub fn restart_daemon(&self, cluster: &mut Cluster) {
         if self.case == Case::RaftFull && cluster.daemon_ended(self.node).is_some() {
@@ -93,7 +103,7 @@ impl Sickness {
             Case::DnsFails => cluster.set_names_resolve(node, true),
             Case::SmallMtu => cluster.set_switch_mtu(node, 1_500),
             Case::HomesFull | Case::RaftFull => {
-                self.foreign_file.iter().try_for_each(fs::remove_file)?
+                self.foreign_file.take().iter().try_for_each(fs::remove_file)?
             }
             Case::HomesReadOnly => {
                 cluster.cut_power(&[node]);

@@ -61,6 +61,8 @@ pub fn check(run: &Run, witness: Option<u32>, row: &mut Row) -> Result<()> {
         let now = Places::of(&run.wait("the agents", API_PAUSE, || run.cluster.agents())?);
         let agents = count(&now.agents);
         let copies = count(&now.copies);
+        // The first look may come late, and shows no move.
+        let has_moved = now != places && !places.agents.is_empty();
         if now != places {
             places = now;
             changed = Instant::now();
@@ -73,7 +75,10 @@ pub fn check(run: &Run, witness: Option<u32>, row: &mut Row) -> Result<()> {
         } else if changed.elapsed() >= QUIET {
             return Ok(());
         }
-        ensure!(changed < repaired + BAR, "agents or copies still move after {BAR:?}");
+        ensure!(
+            !has_moved || changed < repaired + BAR,
+            "agents or copies still move after {BAR:?}"
+        );
         thread::sleep(PAUSE);
     }
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::disaster::burn_and_restore;
 
-const PERIOD: Duration = Duration::from_secs(170);
+pub const PERIOD: Duration = Duration::from_secs(170);
 
 /// The work that was acknowledged before a backup began.
 struct Promised {
@@ -57,8 +57,8 @@ impl Backups {
     }
 
     /// Makes backups until `end`.
-    pub fn work(&mut self, desk: &Desk, end: Instant) {
-        rounds(PERIOD, end).for_each(|_| desk.check("backups", self.back_up(desk)));
+    pub fn work(&mut self, desk: &Desk, period: Duration, end: Instant) {
+        rounds(period, end).for_each(|_| desk.check("backups", self.back_up(desk)));
     }
 
     /// Restores the cluster on a new machine, and fails if work from before the backup is missing.

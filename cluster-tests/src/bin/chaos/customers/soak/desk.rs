@@ -2,8 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     path::PathBuf,
-    sync::{Arc, Mutex, atomic::AtomicU64},
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
     thread,
     time::{Duration, Instant},
 };
@@ -34,11 +35,22 @@ pub struct Desk {
     pub shared: PathBuf,
     /// The last acknowledged version of the secret that `writes` replaces.
     pub version: AtomicU64,
+    /// The time from which on all commands fail, so that a broken cluster cannot prolong a run.
+    pub deadline: OnceLock<Instant>,
     operator: Operator,
-    world: Arc<World>,
+    pub world: Arc<World>,
     finished: Mutex<Vec<Job>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
     failures: Mutex<Vec<String>>,
+}
+
+#[derive(Debug)]
+struct TimeIsUp;
+
+impl fmt::Display for TimeIsUp {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the time of the run is up")
+    }
 }
 
 /// Repeats an attempt until it succeeds, or returns the last error after [`PATIENCE`].
@@ -46,7 +58,9 @@ pub fn insist<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began: Instant = Instant::now();
     loop {
         match attempt() {
-            Err(_) if began.elapsed() < PATIENCE => thread::sleep(RETRY_PAUSE),
+            Err(error) if !error.is::<TimeIsUp>() && began.elapsed() < PATIENCE => {
+                thread::sleep(RETRY_PAUSE)
+            }
             outcome => return outcome,
         }
     }
@@ -68,6 +82,7 @@ impl Desk {
             api: run.cluster.new_observer(),
             shared: run.cluster.shared(),
             version: AtomicU64::new(0),
+            deadline: OnceLock::new(),
             operator: run.cluster.operator(),
             world: run.world.clone(),
             finished: Mutex::default(),
@@ -83,6 +98,7 @@ impl Desk {
 
     /// As [`Desk::run`], with `input` on the standard input.
     pub fn run_with(&self, args: &[&str], input: &str) -> Result<String> {
+        ensure!(self.deadline.get().is_none_or(|it| Instant::now() < *it), TimeIsUp);
         let said: Said = self.operator.run(&[&["--connect-timeout", "2m"], args].concat(), input);
         ensure!(said.code == 0, "{} exits with {}: {}", args.join(" "), said.code, said.err.trim());
         Ok(said.out.trim().to_owned())
@@ -105,6 +121,10 @@ impl Desk {
             self.say(&format!("FAILED {subject}: {error:#}"));
             lock(&self.failures).push(format!("{subject}: {error:#}"));
         }
+    }
+
+    pub fn failure_count(&self) -> usize {
+        lock(&self.failures).len()
     }
 
     pub fn count(&self, figure: &'static str, more: u64) {

@@ -2,11 +2,15 @@
 //!
 //! Beside the customers, `tasks`, `changes`, `writes` and `backups` each work in a thread, and
 //! check that nothing acknowledged is lost. Between faults, the run samples the daemons' `levels`.
+//! `day` uses the same work for a bad day, with `edits` of bots and a `plan` of its own.
 
 mod backups;
 mod changes;
+mod day;
 mod desk;
+mod edits;
 mod levels;
+mod plan;
 mod samples;
 mod schedule;
 mod tasks;
@@ -25,6 +29,7 @@ use rand::{Rng, seq::SliceRandom};
 use rand_chacha::ChaCha8Rng;
 
 use self::{backups::Backups, desk::Desk, samples::Samples};
+pub use self::{day::run_bad_day, plan::Mishap};
 use super::{NODES, faults::Fault, report, run::Run};
 use crate::Args;
 
@@ -89,7 +94,9 @@ impl Soak {
         let length: Duration = Duration::from_secs(60 * args.minutes);
         desk.run_with(&["secret", "set", "lab/key"], "0")?;
         desk.run_with(&["apply", "-"], &read_checkout("cluster-tests/agents/customers/soak.yaml"))?;
-        writes::fill_audit(&desk, length)?;
+        if args.shop.soak {
+            writes::fill_audit(&desk, length)?;
+        }
         let backups: Backups = Backups::open(&desk)?;
         let samples: Samples = Samples::open(&report::log_folder(args.shop.logs.clone())?)?;
         Ok(Self { desk, backups, samples, length })
@@ -108,7 +115,7 @@ impl Soak {
             scope.spawn(|| tasks::work(desk, end));
             scope.spawn(|| changes::work(desk, end));
             scope.spawn(|| writes::work(desk, end));
-            scope.spawn(|| backups.work(desk, end));
+            scope.spawn(|| backups.work(desk, backups::PERIOD, end));
             let mut faults: Vec<Fault> = Vec::new();
             while Instant::now() < end {
                 let Some(fault) = faults.pop() else {

@@ -1,0 +1,236 @@
+//! An ordinary bad day: `cargo xtask chaos --customers --bad-day`.
+//!
+//! Guests write to many real bots, while the mishaps of the `plan` hit one cluster. The harness
+//! repairs machines, but gives the cluster no command that would help. No failure ends the day.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Result, anyhow, ensure};
+use cluster_tests::Cluster;
+use fleet_proto::v1::{Node, node_condition::Kind};
+use rand_chacha::ChaCha8Rng;
+
+use super::{
+    Soak, backups, changes,
+    desk::Desk,
+    edits,
+    plan::{Machine, Mishap, Plan},
+    revive,
+    samples::{self, Samples},
+    schedule, tasks,
+};
+use crate::{
+    Args,
+    customers::{
+        NODES,
+        guests::Guests,
+        report,
+        run::{API_PAUSE, Run},
+        shop::{self, Runtime},
+        sick,
+    },
+    power_on,
+};
+
+/// Guests of each bot. Each costs a round of recalls at the end.
+const GUESTS: u64 = 8;
+/// Messages a minute for each bot, besides those around a mishap.
+const RATE: u32 = 1;
+/// Longest time until all bots serve again.
+const HEALING: Duration = Duration::from_secs(300);
+/// Time before the end of the day in which no mishap begins.
+const CLOSING: Duration = Duration::from_secs(30);
+/// Time after the end of the day from which on the judge waits only briefly.
+const OVERTIME: Duration = Duration::from_secs(420);
+/// Number of backups in a long day.
+const BACKUPS: u32 = 12;
+
+/// Turns a panic into an error, because the harness panics when one of its waits fails.
+fn guarded(work: impl FnOnce() -> Result<()>) -> Result<()> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(anyhow!("the harness panicked")))
+}
+
+/// Runs the day, prints the figures, and fails if a promise is broken.
+pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
+    let is_cheap = matches!(args.shop.runtime, Runtime::Cheap);
+    ensure!(!is_cheap, "--bad-day needs real gateways: choose --runtime openclaw or nanobot");
+    let folder = report::log_folder(args.shop.logs.clone())?;
+    // Only a sickness may make a disk slow.
+    cluster_tests::keep_files_in_memory();
+    let hosts = Cluster::hosts(NODES).plant(mutant).with_machine_faults();
+    (1..=NODES).for_each(|node| hosts.set_names_resolve(node, true));
+    let mut run = Run::new(shop::form(hosts, &args.shop, args.profile.of_cluster().0)?, args)?;
+    run.world.save_timeline(&folder.join("timeline.log"))?;
+    run.world.rotate(GUESTS);
+    run.traits.rate = RATE;
+    run.await_safety(Instant::now())?;
+    let mut soak = Soak::open(&run, args)?;
+
+    let mut repaired = Instant::now();
+    let outcome = guarded(|| {
+        run.perform(rng, |run, rng| {
+            repaired = live(&mut soak, run, &folder, rng)?;
+            Ok(())
+        })
+    });
+    soak.desk.check("the day", outcome);
+    let mut broken = report::print_verdicts(&run);
+    println!("in all: {}", report::totals(&run));
+    broken.extend(Guests::judge(&run));
+    let spread = sick::await_spread(&run, repaired);
+    soak.desk.check("agents and copies", spread.map(|it| println!("agents and copies: {it}")));
+    soak.desk.check("logs", copy_logs(&run, &folder).and(report::save_logs(&run, Some(folder))));
+    // Growth fails no day, because conversations grow and every daemon restarts.
+    soak.samples.print_verdict(soak.length);
+    broken.extend(soak.desk.print_verdict());
+    ensure!(broken.is_empty(), "{}", broken.join("\n"));
+    println!("\nthe day has broken no promise; the restore of its last backup follows");
+    soak.desk.deadline.take();
+    soak.restore(&mut run.cluster)?;
+    println!("\nno promise is broken");
+    Ok(())
+}
+
+/// Lets mishaps happen while all kinds of work go on. Returns the time at which both had ended.
+fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> Result<Instant> {
+    let Soak { ref desk, ref mut backups, ref mut samples, length } = *soak;
+    let first_minute = schedule::start(desk)?;
+    let began = Instant::now();
+    let end = began + length;
+    run.traits.healing = HEALING;
+    run.deadline = Some(*desk.deadline.get_or_init(|| end + OVERTIME));
+    let bots = run.channels.clone();
+    let unix_time = UNIX_EPOCH.elapsed()?.as_secs();
+    desk.say(&format!("the day of {} bots begins at Unix time {unix_time}", bots.len()));
+    let mut day = Day {
+        plan: Plan::new(length, run.args.shop.bad_day.as_deref().unwrap_or_default()),
+        machines: (1..=NODES).map(|node| Machine { node, ..Machine::default() }).collect(),
+        sicknesses: BTreeMap::new(),
+        run,
+        desk,
+        began,
+    };
+    let ended = thread::scope(|scope| {
+        scope.spawn(|| tasks::work(desk, end));
+        scope.spawn(|| changes::work(desk, end));
+        scope.spawn(|| edits::work(desk, &bots, end));
+        scope.spawn(|| backups.work(desk, backups::PERIOD.max(length / BACKUPS), end));
+        while Instant::now() + CLOSING < end {
+            desk.check("the next mishap", guarded(|| day.strike(rng)));
+            desk.check("the machines", guarded(|| day.tidy(samples, folder)));
+            thread::sleep(day.plan.pause().min(end.saturating_duration_since(Instant::now())));
+        }
+        end.max(Instant::now())
+    });
+    desk.say("the day is over; each conversation must now recall its messages");
+    crate::print_counts(&day.sicknesses);
+    desk.check("schedule", schedule::judge(desk, first_minute));
+    desk.check("tasks", tasks::judge(desk, &desk.finished_tasks()));
+    Ok(ended)
+}
+
+struct Day<'a, 'b> {
+    run: &'a mut Run<'b>,
+    desk: &'a Desk,
+    began: Instant,
+    plan: Plan,
+    machines: Vec<Machine>,
+    sicknesses: BTreeMap<sick::Case, u32>,
+}
+
+impl Day<'_, '_> {
+    /// Waits until the cluster has noticed the last repair, and updates the machines.
+    fn survey(&mut self) -> Result<()> {
+        let run = &*self.run;
+        let is_sound = |node: &Node| node.conditions.iter().all(|it| it.kind() == Kind::DiskSlow);
+        let nodes = run.wait("the end of all sicknesses", API_PAUSE, || {
+            run.cluster.nodes().filter(|nodes| nodes.iter().all(is_sound))
+        })?;
+        let leader = run.wait("a leader", API_PAUSE, || samples::leader(&run.cluster.status()?))?;
+        let placements = run.wait("placements", API_PAUSE, || run.placements())?;
+        for machine in &mut self.machines {
+            let node = machine.node;
+            machine.leads = node == leader;
+            machine.bots = placements.iter().filter(|it| *it.1 == node).map(|it| *it.0).collect();
+            let listed = nodes.iter().find(|it| it.display_name == format!("n{node}"));
+            if let Some(end) = listed.and_then(|it| it.probation_end_time) {
+                let rest = SystemTime::try_from(end)?.duration_since(SystemTime::now());
+                machine.note_probation(rest.unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the next mishap happen, waits for the answers, and prints the totals.
+    fn strike(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
+        self.survey()?;
+        let Some((mishap, node)) = self.plan.choose(self.began.elapsed(), &self.machines) else {
+            return Ok(());
+        };
+        let counts: Vec<usize> = self.machines.iter().map(|it| it.bots.len()).collect();
+        let machine = &mut self.machines[node as usize - 1];
+        let mut title = format!("minute {}, {mishap}", self.began.elapsed().as_secs() / 60);
+        if mishap.hits_a_node() {
+            title += &format!(" of n{node}{}", if machine.leads { " (leader)" } else { "" });
+        }
+        if mishap.is_failure() {
+            machine.failures += 1;
+            self.desk.count("failures of machines", 1);
+            self.desk.count("failures of the leader's machine", machine.leads.into());
+        }
+        self.desk.say(&format!("{title} begins; the nodes have {counts:?} bots"));
+        let outcome = match mishap {
+            Mishap::Fault(fault) => self.run.strike(fault, Some(node), rng),
+            Mishap::Sickness(case) => {
+                *self.sicknesses.entry(case).or_default() += 1;
+                sick::afflict(self.run, case, node).map(|times| self.desk.say(&times))
+            }
+        };
+        self.desk.check(&title, outcome);
+        self.run.settle();
+        let overdue = self.run.world.record().messages.iter().filter(|it| it.is_overdue).count();
+        self.desk.say(&format!(
+            "so far: {}, {overdue} overdue, {} tasks, {} failed checks",
+            report::totals(self.run),
+            self.desk.finished_tasks().len(),
+            self.desk.failure_count()
+        ));
+        Ok(())
+    }
+
+    /// Starts the machines that a failed repair has left off, and saves samples and logs.
+    fn tidy(&mut self, samples: &mut Samples, folder: &Path) -> Result<()> {
+        let cluster = &mut self.run.cluster;
+        for node in 1..=NODES {
+            if !cluster.has_daemon(node) {
+                power_on(cluster, node);
+            }
+            cluster.trim_disks(node);
+        }
+        revive(cluster, self.desk);
+        samples.take(cluster, self.began.elapsed()).and(copy_logs(self.run, folder))
+    }
+}
+
+/// Saves the logs from each node's disk, because `agent logs` reads only an agent's present node.
+fn copy_logs(run: &Run, folder: &Path) -> Result<()> {
+    for node in 1..=NODES {
+        fs::write(folder.join(format!("h{node}.log")), run.cluster.log(node))?;
+        let logs = run.cluster.folder(node, "data").join("logs");
+        // The exit code does not count, because logs may vanish meanwhile.
+        Command::new("cp").arg("-ruT").arg(logs).arg(folder.join(format!("h{node}"))).output()?;
+    }
+    let events = run.cluster.cli(&["events", "--since", "30d"]);
+    if events.code == 0 {
+        fs::write(folder.join("events.log"), events.out)?;
+    }
+    Ok(())
+}
