@@ -144,6 +144,13 @@ pub async fn start(args: &Address) -> Result<()> {
     start_daemon(&args.config, args.no_start, args.timeout).await
 }
 
+/// Returns whether systemd knows no unit for the daemon.
+async fn lacks_unit() -> bool {
+    let mut systemctl = tokio::process::Command::new("systemctl");
+    systemctl.args(["show", "--value", "--property=LoadState", "fleet-cluster.service"]);
+    systemctl.kill_on_drop(true).output().await.is_ok_and(|it| it.stdout == b"not-found\n")
+}
+
 /// Starts the daemon through systemd, and waits for up to `seconds` until it holds a lease. Without
 /// systemd, or with `no_start`, prints how to start the daemon.
 pub async fn start_daemon(config: &Path, no_start: bool, seconds: u64) -> Result<()> {
@@ -162,6 +169,12 @@ pub async fn start_daemon(config: &Path, no_start: bool, seconds: u64) -> Result
         let ended = systemctl.borrow_mut().try_wait()?;
         match ended {
             Some(status) if status.success() => Ok(Ok(())),
+            Some(_) if lacks_unit().await => bail!(
+                "the node is set up, but this machine lacks the systemd units, as after `cargo \
+                 install`: run `FLEET_BIN_DIR={} scripts/install --runtime nanobot` in a clone of \
+                 the sources, and then `systemctl enable --now fleet-cluster`",
+                std::env::current_exe()?.with_file_name("").display()
+            ),
             Some(_) => {
                 bail!("systemd did not start fleet-cluster; see `journalctl -u fleet-cluster`")
             }
