@@ -5,7 +5,7 @@
 # that has no route out. The caller sets `work` (a folder), `debian`, `guests` (their numbers) and `slow`.
 
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
-guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates
+guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates,libmagic1
 
 # Both addresses belong to the bridge. The setting `network` takes the first address for the internet.
 public_address=192.0.2.254
@@ -128,6 +128,16 @@ start_provider() {
   await 30 "the provider did not start" test -e "$work/provider/requests"
 }
 
+# Runs a server on the bridge until the step ends, and waits for its port: serve PORT COMMAND...
+serve() {
+  ip netns exec "${work##*/}" "${@:2}" </dev/null >"$work/server-$1.log" 2>&1 &
+  servers+=($!)
+  trap 'kill "${servers[@]}"' EXIT
+  await 30 "$2 does not listen on port $1" inside bash -c ": </dev/tcp/$public_address/$1"
+}
+
+fetch() { inside curl --silent --show-error --fail --noproxy '*' --max-time 60 "$@"; }
+
 trust_provider() {
   local roots=/etc/ssl/certs/ca-certificates.crt
   upload "$1" provider.pem <"$work/provider/ca.pem"
@@ -157,6 +167,9 @@ boot() {
 
 # Sets the clock of a guest to the time of the first guest, because slow clocks fall behind the host's.
 set_clock() { [ "$1" = 1 ] || on "$1" date --set "@$(on 1 date +%s.%N)" >/dev/null; }
+
+# Gives n1 the time of the host, so that n1 accepts what the host has just signed.
+catch_up_clock() { on 1 date --set "@$((EPOCHSECONDS + 1))" >/dev/null; }
 
 is_off() { ! grep -q -s -F "$work/n$1.disk" "/proc/$(cat "$work/n$1.pid" 2>/dev/null || echo 0)/cmdline"; }
 

@@ -1,4 +1,4 @@
-"""Runs as an agent on the guests of scripts/test-machine: machine-agent.py listen|reach|hoard."""
+"""Runs as an agent on the guests of scripts/test-machine: machine-agent.py listen|reach|hoard|post URL."""
 
 import os
 import select
@@ -49,6 +49,15 @@ def reach() -> None:
     print("allowed:", *(name for name, *attempt in map(str.split, sys.stdin) if is_allowed(*attempt)))
 
 
+def post() -> None:
+    """Calls a URL through the proxy that the environment names, and prints the answer."""
+    # The import takes seconds on an emulated machine, so the other commands do without.
+    from urllib.request import urlopen
+
+    with urlopen(sys.argv[2], data=b"{}") as answer:
+        print(answer.read().decode())
+
+
 def await_file(name: str) -> None:
     while not Path(name).exists():
         print("tick", time.monotonic(), flush=True)
@@ -66,4 +75,4 @@ def hoard() -> None:
     await_file("never")
 
 
-{"listen": listen, "reach": reach, "hoard": hoard}[sys.argv[1]]()
+{"listen": listen, "reach": reach, "hoard": hoard, "post": post}[sys.argv[1]]()

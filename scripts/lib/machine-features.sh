@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2016
 # The steps of scripts/test-machine for features that depend on the kernel, on systemd or on restic.
 #
-# The steps use one guest. Each run has new fleets, so that the leftovers of a failed step disturb no other step.
+# Only `sick` needs three machines. Each run has new fleets, so that the leftovers of a failed step disturb no other step.
 
 test_agent=(python3 -I -S /usr/local/lib/machine-agent.py)
 
@@ -145,4 +145,126 @@ step_backup() {
   cli agent delete "$agent"
   await_cluster
   touch "$work/has-cluster"
+}
+
+# An agent reaches a listed host through the node's proxy, and no host without the proxy.
+step_allowed-hosts() {
+  local fleet agent
+  need_fleet hosts
+  agent=$fleet/caller
+  trust_provider 1
+  on 1 "echo $public_address api.anthropic.com >>/etc/hosts"
+  gets() { says "$2" cli agent exec -n "$agent" -- "${test_agent[@]}" post "https://$1/v1/audio/speech"; }
+  create_small "$agent" command --allow-host api.openai.com -- "${test_agent[@]}" reach
+  gets api.openai.com '^recorded$' || die "the agent does not reach its allowed host"
+  gets api.anthropic.com 'failed: 403' || die "the proxy does not refuse another host"
+  await 30 "the refused host is not shown" says 'refused +api.anthropic.com' cli agent get "$agent"
+  on 1 systemctl daemon-reload
+  restart_node
+  reaches "$agent" "own connect tcp 127.0.0.1 PORT_BASE
+    direct connect tcp $public_address 443
+    names connect udp $public_address 53" own
+  cli agent update "$agent" --allow-host api.anthropic.com --remove-host api.openai.com
+  gets api.anthropic.com '^recorded$' || die "the agent does not reach the added host"
+  gets api.openai.com 'failed: 403' || die "the removed host stays open"
+  cli agent delete "$agent"
+}
+
+# The `setup` of a manifest installs the agent's program without root, and a failed setup brings that program back.
+step_setup() {
+  local fleet=setup-$BASHPID
+  need_cluster
+  apply_setup() {
+    cat >"$work/setup.yaml" <<MANIFEST
+fleets:
+  $fleet:
+    agents:
+      tool:
+        runtime: command
+        command: [sh, -c, installed -u]
+        wants: { memory_bytes: 16M }
+        setup: $1
+MANIFEST
+    cli apply "$work/setup.yaml" --timeout $((300 * slow))s
+  }
+  apply_setup 'test $(id -u) != 0; install -D /usr/bin/id "$FLEET_SETUP_DIR/bin/installed"'
+  says '^[0-9]+$' cli agent send "$fleet/tool" hello || die "the installed program does not answer"
+  refuses 'NO LIBRARY' apply_setup 'echo no library | tr a-z A-Z; false'
+  await 60 "the previous program does not answer" says '^[0-9]+$' cli agent send "$fleet/tool" hello
+  cli agent delete "$fleet/tool"
+}
+
+# Starts the ACME authority Pebble, for which every name leads to n1: start_pebble FOLDER.
+start_pebble() {
+  need pebble pebble --no-install-recommends
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble -keyout "$1/key" -out "$1/pem" \
+    -addext "subjectAltName=IP:$public_address" -addext basicConstraints=CA:FALSE 2>/dev/null
+  cat >"$1/settings" <<SETTINGS
+{"pebble": {"listenAddress": ":14000", "managementListenAddress": ":15000", "tlsPort": 443,
+  "certificate": "$1/pem", "privateKey": "$1/key"}}
+SETTINGS
+  serve 8055 pebble-challtestsrv -defaultIPv4=192.0.2.1 -defaultIPv6= -http01= -https01= -tlsalpn01=
+  serve 15000 env PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 PEBBLE_WFE_NONCEREJECT=0 \
+    pebble -config "$1/settings" -dnsserver 127.0.0.1:8053
+  fetch --cacert "$1/pem" "https://$public_address:15000/roots/0" >"$1/root"
+  catch_up_clock
+}
+
+# The daemon's unit gets and renews a certificate, and serves the page on port 443, also after a power cut.
+step_domain() {
+  local folder token first renewed
+  need_cluster
+  folder=$(mktemp -d "$work/pebble.XXX")
+  start_pebble "$folder"
+  visit() { fetch --cacert "$folder/root" --resolve bots.test:443:192.0.2.1 "https://bots.test$1" "${@:2}"; }
+  certificate() { visit / --output /dev/null --write-out '%{certs}'; }
+  # shellcheck disable=SC2317
+  shows_agents() { says fleets/f/agents/ visit /data/fleet/fleets/f --cookie "__Host-fleet=$token" --max-time 10; }
+  cli domain set bots.test --acme "https://$public_address:14000/dir" --ca "$folder/pem"
+  token=$(cli access grant "owner-$BASHPID" --role owner --fleet f --token)
+  await 60 "the page does not show the fleet" shows_agents
+  refuses 401 visit /data/fleet/fleets/f
+  first=$(certificate)
+  cli domain renew
+  renewed=$(certificate)
+  [ "$renewed" != "$first" ] || die "the node still serves its first certificate"
+  cut_power 1
+  boot 1
+  await 120 "the page is not back after a power cut" shows_agents
+  [ "$(certificate)" = "$renewed" ] || die "the node has lost its certificate"
+  cli domain clear
+  await_cluster
+}
+
+# Makes an agent's node sick, requires that the agent leaves with its file, and repairs the node.
+#
+# falls_sick AGENT CONDITION FAULT REPAIR
+falls_sick() {
+  local guest
+  guest=$(guest_of "$1")
+  say "n$guest gets the condition $2"
+  cli agent send "$1" "echo $2 >diary; echo written"
+  on "$guest" "$3"
+  await 120 "status does not name n$guest" says "n$guest.*NODE_SICK" cli status
+  says "$2" cli node get "n$guest" || die "n$guest lacks the condition $2"
+  await 120 "$1 has not left n$guest" says "^$1 +ready +n[^$guest]" cli agent list
+  says "^$2\$" cli agent send "$1" 'cat diary' || die "$1 has lost its file"
+  on "$guest" "$4"
+  await 120 "n$guest stays sick after its repair" is_quiet_about NODE_SICK
+}
+
+step_sick() {
+  local fleet
+  need_fleet sick
+  on_all trust_provider
+  cli secret set "$fleet/key" <<<"$provider_key"
+  cli fleet update "$fleet" --route main:api=openai,url=https://api.openai.com/v1,secret=key
+  create_small "$fleet/diary" command --model main/gpt-5 -- sh
+  falls_sick "$fleet/diary" provider-unreachable "nft 'add table inet test;
+    add chain inet test out { type filter hook output priority 0; }; add rule inet test out tcp dport 443 drop'" \
+    'nft delete table inet test'
+  falls_sick "$fleet/diary" disk-full 'fallocate -l $(($(df -m --output=avail / | tail -n 1) - 20))M /var/log/flood' \
+    'rm /var/log/flood'
+  cli agent delete "$fleet/diary"
+  await_cluster
 }

@@ -43,49 +43,16 @@ provider_got() {
     die "no call with the key and with '$1' has reached the provider"
 }
 
-# Types the last step of the README: create_first_agent [OPTIONS_OF_AGENT_CREATE].
+# Types the last step of the README.
 create_first_agent() {
   local commands
-  commands=$(readme_commands 4 | sed "/ agent create /s/\$/ ${1:-}/")
+  commands=$(readme_commands 4)
   take_context
   on_all trust_provider
   : >"$work/provider/requests"
   on 1 "echo $provider_key >key.txt; set -e -x; $commands" | tee "$work/answer"
   [ "$(tail -n 1 "$work/answer")" = recorded ] || die "the last command has not printed the provider's answer"
   provider_got hello
-}
-
-# Requires an answer for which the gateway has sent the earlier conversation: remembers N EARLIER_MESSAGE MESSAGE.
-remembers() {
-  says '^recorded$' on "$1" fleet-cluster --connect-timeout 60 agent send shop/support "$3" ||
-    die "shop/support has not answered $3"
-  provider_got "$2.*recorded.*$3"
-}
-
-# A real gateway answers through a route over TLS, also after a power cut of its machine, and of all machines.
-#
-# The gateway is nanobot, because three emulated machines are too slow for OpenClaw.
-step_readme() {
-  local guest
-  follow_readme nanobot
-  create_first_agent '--runtime nanobot'
-  guest=$(guest_of shop/support)
-  await 90 "no other node has the conversation" has_conversation "$guest"
-  say "n$guest loses its power"
-  cut_power "$guest"
-  remembers $((guest % 3 + 1)) hello after-one-cut
-  say "all machines lose their power"
-  on_all cut_power
-  on_all boot
-  on_all set_clock
-  await 90 "not all nodes are active" each_guest_is ' voter +active ' cli node list
-  remembers "$guest" hello after-all-cuts
-}
-
-# Succeeds if a guest other than this one has the provider's answer in a copy: has_conversation N.
-has_conversation() {
-  local search="grep -r -q --include '*.jsonl' '\"recorded\"' /var/lib/fleets"
-  on $(($1 % 3 + 1)) "$search" || on $((($1 + 1) % 3 + 1)) "$search"
 }
 
 # Unpacks the package of OpenClaw onto the disk of n1, which must be off. The guest's apt then configures the package.
@@ -101,11 +68,7 @@ unpack_openclaw() {
 
 # OpenClaw from its package answers by the README's unchanged commands, on a machine without Node.js and internet.
 step_runtime() {
-  if ! is_off 1; then
-    need_blank_guests
-    on 1 sync
-    cut_power 1
-  fi
+  switch_blank_guest_off
   unpack_openclaw
   boot 1
   # apt refuses to begin while an unpacked package lacks a dependency.

@@ -3,7 +3,7 @@
 #
 # Guests find these folders in /mnt: `package` (the output of scripts/package), `archive` (its archive,
 # unpacked), `newer` (a later package with other programs), `broken` (programs and a package whose daemon fails)
-# and `release` (the archive of the last release). machine-readme.sh and machine-features.sh have further steps.
+# and `release` (the archive of the last release). The other files machine-*.sh have further steps.
 
 apt_install='apt-get install --yes'
 settings=/etc/fleet-cluster/config.toml
@@ -91,6 +91,14 @@ wipe() { on "$1" "[ ! -e /etc/needrestart/conf.d/fleet-cluster.conf ] || /mnt/ar
 need_blank_guests() {
   rm -f "$work/has-cluster"
   on_all wipe
+}
+
+# Prepares n1 for changes that the host makes to its disk.
+switch_blank_guest_off() {
+  ! is_off 1 || return 0
+  need_blank_guests
+  on 1 sync
+  cut_power 1
 }
 
 need_cluster() { [ -e "$work/has-cluster" ] || step_install; }
