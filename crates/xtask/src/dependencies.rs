@@ -164,7 +164,17 @@ const TABLE: &[(&str, &[&str])] = &[
     ),
     (
         "fleet-fuzz",
-        &["fleet-types", "fleet-core", "fleet-proto", "fleet-text", "fleet-home", "fleet-runner"],
+        &[
+            "fleet-types",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-text",
+            "fleet-home",
+            "fleet-runner",
+            "fleet-client",
+            "fleet-definition",
+            "fleet-manifest",
+        ],
     ),
     ("xtask", &[]),
     ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),

@@ -1,7 +1,14 @@
 //! Reads a body of the type `multipart/form-data` in constant memory (RFC 7578).
+//!
+//! multer would buffer all bytes that it can get, and has no limit for headers. So it gets the next
+//! piece of the body only when it cannot continue without that piece.
 
-use http::request::Parts;
-use memchr::memmem;
+use std::{convert::Infallible, fmt::Display};
+
+use futures::{FutureExt, channel::mpsc};
+use http::{header::CONTENT_DISPOSITION, request::Parts};
+use hyper::body::Bytes;
+use multer::Multipart;
 
 use super::{body::Arriving, header, refusal::Refusal};
 
@@ -12,9 +19,9 @@ const HEADERS_BYTES_MAX: usize = 8 << 10;
 
 pub(super) struct Form<'a> {
     body: &'a mut Arriving,
-    /// The bytes that end a part.
-    delimiter: Vec<u8>,
-    unread: Vec<u8>,
+    pieces: mpsc::UnboundedSender<Result<Bytes, Infallible>>,
+    parts: Multipart<'static>,
+    current: Option<multer::Field<'static>>,
 }
 
 /// The names of a part.
@@ -23,11 +30,13 @@ pub(super) struct Field {
     pub(super) file_name: Option<String>,
 }
 
-fn malformed(why: &str) -> Refusal {
-    Refusal::invalid(format!("the body is no multipart/form-data, because {why}"))
+fn malformed(why: impl Display) -> Refusal {
+    Refusal::invalid(format!("the body is no multipart/form-data: {why}"))
 }
 
 /// Returns a parameter of a header such as `form-data; name="task"`.
+///
+/// multer's own functions refuse `boundary===1==`, and miss a `filename` after a `filename*`.
 fn parameter<'a>(header: &'a str, wanted: &str) -> Option<&'a str> {
     let mut rest: &str = header;
     loop {
@@ -56,9 +65,8 @@ pub(super) fn boundary(head: &Parts) -> Result<Option<&str>, Refusal> {
 }
 
 impl Field {
-    fn parse(headers: &[u8]) -> Option<Self> {
-        let mut lines = str::from_utf8(headers).ok()?.lines().filter_map(|it| it.split_once(':'));
-        let value: &str = lines.find(|it| it.0.eq_ignore_ascii_case("content-disposition"))?.1;
+    fn of(part: &multer::Field<'_>) -> Option<Self> {
+        let value = str::from_utf8(part.headers().get(CONTENT_DISPOSITION)?.as_bytes()).ok()?;
         let file_name: Option<String> =
             parameter(value, "filename").map(|name| name.replace("%22", "\""));
         Some(Self { name: parameter(value, "name")?.into(), file_name })
@@ -67,52 +75,47 @@ impl Field {
 
 impl<'a> Form<'a> {
     pub(super) fn new(body: &'a mut Arriving, boundary: &str) -> Self {
-        // The line break lets the first boundary look like all others.
-        Self { body, delimiter: format!("\r\n--{boundary}").into(), unread: b"\r\n".into() }
+        let (pieces, stream) = mpsc::unbounded();
+        Self { body, pieces, parts: Multipart::new(stream, boundary), current: None }
     }
 
-    async fn fill(&mut self) -> Result<(), Refusal> {
-        let ended = || -> Refusal { malformed("the closing boundary is missing") };
-        self.unread.extend_from_slice(&self.body.next().await?.ok_or_else(ended)?);
-        Ok(())
+    /// Gives multer the next piece of the body, and returns the size of that piece.
+    async fn feed(&mut self) -> Result<usize, Refusal> {
+        let ended = || malformed("the closing boundary is missing");
+        let piece = self.body.next().await?.ok_or_else(ended)?;
+        self.pieces.unbounded_send(Ok(piece.clone())).expect("`parts` has the receiver");
+        Ok(piece.len())
     }
 
     /// Returns the next bytes of the current part; none at the end of the part.
-    pub(super) async fn data(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
-        loop {
-            let safe: usize = match memmem::find(&self.unread, &self.delimiter) {
-                Some(0) => return Ok(None),
-                Some(end) => end,
-                // The last bytes may be the beginning of a delimiter.
-                None => self.unread.len().saturating_sub(self.delimiter.len()),
-            };
-            if safe > 0 {
-                let rest: Vec<u8> = self.unread.split_off(safe);
-                return Ok(Some(std::mem::replace(&mut self.unread, rest)));
+    pub(super) async fn data(&mut self) -> Result<Option<Bytes>, Refusal> {
+        while let Some(part) = &mut self.current {
+            if let Some(data) = part.chunk().now_or_never() {
+                return data.map_err(malformed);
             }
-            self.fill().await?;
+            self.feed().await?;
         }
+        Ok(None)
     }
 
     /// Begins the next part, after the caller has read the current part; none after the last part.
     pub(super) async fn field(&mut self) -> Result<Option<Field>, Refusal> {
-        loop {
-            let window: &[u8] = &self.unread[..self.unread.len().min(HEADERS_BYTES_MAX)];
-            let start: usize = memmem::find(window, &self.delimiter)
-                .map_or(window.len(), |at| at + self.delimiter.len());
-            let rest: &[u8] = &window[start..];
-            if rest.starts_with(b"--") {
-                return Ok(None);
+        let too_long = || malformed("the boundary or the end of a part's headers is missing");
+        // multer begins no part while the previous part exists.
+        self.current = None;
+        let mut fed_bytes = 0;
+        self.current = loop {
+            match self.parts.next_field().now_or_never() {
+                Some(part) => break part.map_err(malformed)?,
+                None if fed_bytes >= HEADERS_BYTES_MAX => return Err(too_long()),
+                None => fed_bytes += self.feed().await?,
             }
-            if let Some(end) = memmem::find(rest, b"\r\n\r\n") {
-                let field: Option<Field> = Field::parse(&rest[..end]);
-                self.unread.drain(..start + end + 4);
-                return field.map(Some).ok_or_else(|| malformed("a part has no name in UTF-8"));
-            }
-            if window.len() == HEADERS_BYTES_MAX {
-                return Err(malformed("the boundary or the end of a part's headers is missing"));
-            }
-            self.fill().await?;
+        };
+        let Some(part) = &self.current else { return Ok(None) };
+        let sizes = part.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+        if sizes.sum::<usize>() > HEADERS_BYTES_MAX {
+            return Err(too_long());
         }
+        Field::of(part).map(Some).ok_or_else(|| malformed("a part has no name in UTF-8"))
     }
 }

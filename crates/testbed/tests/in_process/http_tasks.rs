@@ -61,10 +61,17 @@ fn files_go_in_and_out_unchanged() {
             good.replace("--edge--", ""),
             good.replace("=task", "=job"),
             good.replace("filename", "label"),
+            good.replace("=task", &format!("=task; note={}", "x".repeat(9_000))),
+            "x".repeat(1 << 20) + "\r\n" + &good,
         ] {
             post_form(&app, bad).await.json(400);
         }
         assert_eq!(bed.received("shop/web-1").len(), 1);
+
+        let unusual = good.replace("edge", "==1==").replace("filename", "filename*=a; FileName");
+        let app = app.with_header("content-type", "multipart/form-data; boundary===1==");
+        let task = app.send(Request::post("/v1/tasks?wait=20"), unusual).await.json(201);
+        assert_eq!(app.get(&path(&task, "files/a")).await.body, "x");
     });
 }
 
