@@ -4,21 +4,14 @@
 //! such as its tools, must stay out of their reach. A path is therefore refused if the agent could
 //! read it as another one.
 
+use percent_encoding::percent_decode;
+
 /// Ending of a listed path that stands for everything below the path.
 const ALL_BELOW: &str = "/*";
 
 /// Decodes the escapes of a path, and drops blanks and control characters as parsers of URLs do.
-fn decoded(path: &str) -> String {
-    let mut parts: std::str::Split<'_, char> = path.split('%');
-    let mut text: String = parts.next().unwrap_or_default().into();
-    for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(..=b' ') => text.push_str(&part[2..]),
-            Some(byte) => text.extend([char::from(byte)].into_iter().chain(part[2..].chars())),
-            None => text.extend(["%", part]),
-        }
-    }
-    text
+fn decoded(path: &[u8]) -> Vec<u8> {
+    percent_decode(path).filter(|byte| *byte > b' ').collect()
 }
 
 /// Returns whether all programs read a path alike.
@@ -27,9 +20,10 @@ fn decoded(path: &str) -> String {
 fn is_plain(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
     let is_encoded = ["%2e", "%2f", "%5c", "%25", "%00"].iter().any(|code| lower.contains(code));
-    let once: String = decoded(path);
+    let once = decoded(path.as_bytes());
     // A second decoding turns `%%32%65` into a dot.
     let is_encoded: bool = is_encoded || decoded(&once) != once;
+    let once = String::from_utf8_lossy(&once);
     let has_dots: bool =
         once.split('/').any(|part| matches!(part.split(['?', '#', ';']).next(), Some("." | "..")));
     path.starts_with('/') && !path.contains(['\\', '?', '#', ';']) && !is_encoded && !has_dots

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use super::{
     Answer, json_response,
     prompt::{Prompt, Session},
+    query::decoded,
     refusal::Refusal,
 };
 
@@ -51,8 +52,7 @@ pub(super) async fn models(client: &Client) -> Answer {
 }
 
 pub(super) async fn model(client: &Client, path: &[&str]) -> Answer {
-    // Names have no capital letters, and no other characters that a client would encode.
-    let name = path.join("/").to_lowercase().replace("%2f", "/").replace("%2a", "*");
+    let name = decoded(&path.join("/")).to_lowercase();
     let group = parse_group("model", &name)?;
     let members = members(client, &group).await?;
     let description = members.first().map_or("", |it| &it.description);
