@@ -33,7 +33,7 @@ pub use sharing::Sharing;
 pub use table::BotTable;
 
 use crate::{
-    Runtimes, config_merge,
+    Runtimes,
     launch_plan::{NodeContext, Refusal},
     versions::Installed,
 };
@@ -93,13 +93,6 @@ impl Runtimes {
         bot: &'a Bot,
     ) -> Result<BotSettings<'a>, Mistake> {
         self.settings_in(runtime, bot, SAMPLE_HOME)
-    }
-
-    /// Merges the configurations of a fleet, of an agent and of its bot, for checks. Invalid parts
-    /// count as empty.
-    pub fn config_of(&self, fleet_config: &str, spec: &AgentSpec) -> Value {
-        let raw = config_merge::combine([fleet_config, &spec.config_json]).unwrap_or_default();
-        self.with_bot(raw, &spec.runtime, spec.bot.as_ref())
     }
 
     /// Adds the keys of a bot to a merged configuration, for checks.

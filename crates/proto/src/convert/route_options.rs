@@ -71,11 +71,6 @@ pub fn secrets_of(route: &v1::ModelRoute) -> impl Iterator<Item = &String> {
     named.chain(route.secret_headers.values()).filter(|name| !name.is_empty())
 }
 
-/// Returns whether a route has an optional setting, which release 0.3.0 would drop.
-pub fn has_options(route: &v1::ModelRoute) -> bool {
-    read(route).ok().is_none_or(|options| options != RouteOptions::default())
-}
-
 fn require(holds: bool, key: &'static str, why: impl Into<String>) -> Result<(), Mistake> {
     if holds { Ok(()) } else { Err((key, why.into())) }
 }
