@@ -194,12 +194,13 @@ fn parse_secret(key: &str, text: &str) -> Result<Option<SecretName>, Status> {
 fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotChannel), Status> {
     parse_word("channels", name)?;
     let key = |last: &str| format!("channels.{name}.{last}");
+    let server = channel.server.trim_end_matches(|it: char| it == '/' || it.is_whitespace());
     let parsed = BotChannel {
         token: parse_secret(&key("token"), &channel.token)?,
         app_token: parse_secret(&key("app_token"), &channel.app_token)?,
         password: parse_secret(&key("password"), &channel.password)?,
         account: parse_word(&key("account"), &channel.account)?,
-        server: parse_word(&key("server"), channel.server.trim_end_matches('/'))?,
+        server: parse_word(&key("server"), server)?,
         me: parse_words(&key("me"), &channel.me, BOT_ENTRIES_MAX)?,
         invited: parse_words(&key("invited"), &channel.invited, INVITED_MAX)?,
     };
@@ -238,4 +239,15 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         forget_after_s: bot.forget_after_s,
         channels: channels.collect::<Result<_, _>>()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_loses_its_final_slash_before_a_space_too() {
+        let channel = v1::BotChannel { server: "https://a.test/ ".into(), ..Default::default() };
+        assert_eq!(parse_channel("matrix", &channel).unwrap().1.server, "https://a.test");
+    }
 }
