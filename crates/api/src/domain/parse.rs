@@ -36,7 +36,10 @@ fn normal_host(text: &str) -> Option<String> {
         let has_letters = it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
         has_letters && (1..=63).contains(&it.len()) && it.trim_matches('-') == it
     };
-    let is_address = name.rsplit('.').next()?.bytes().all(|it| it.is_ascii_digit());
+    // Browsers take a name that ends in a number for an IPv4 address, in hexadecimal too.
+    let last = name.rsplit('.').next()?;
+    let (digits, radix) = last.strip_prefix("0x").map_or((last, 10), |digits| (digits, 16));
+    let is_address = digits.chars().all(|it| it.is_digit(radix));
     let is_name = name.len() <= 253 && name.split('.').all(is_label) && !is_address;
     is_name.then(|| if port == 443 { name } else { format!("{name}:{port}") })
 }

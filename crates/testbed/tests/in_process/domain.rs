@@ -132,6 +132,7 @@ fn wrong_settings_name_their_field_and_a_failed_order_is_a_problem() {
             "a.test/x",
             "*.a.test",
             "127.0.0.1",
+            "0x7f000001",
             "a.test:0",
             "ä.test",
             "a..test",
