@@ -7,7 +7,11 @@
 mod input;
 mod resources;
 mod targets {
+    pub mod address;
     pub mod archive;
+    pub mod bot;
+    pub mod history;
+    pub mod json;
     pub mod manifest;
     pub mod output;
     pub mod provider;
@@ -26,7 +30,11 @@ type Check = fn(&Input) -> Option<()>;
 /// The checks of the target that `FUZZ_TARGET` names.
 static CHECKS: LazyLock<&[Check]> =
     LazyLock::new(|| match std::env::var("FUZZ_TARGET").as_deref() {
+        Ok("address") => targets::address::CHECKS,
         Ok("archive") => targets::archive::CHECKS,
+        Ok("bot") => targets::bot::CHECKS,
+        Ok("history") => targets::history::CHECKS,
+        Ok("json") => targets::json::CHECKS,
         Ok("manifest") => targets::manifest::CHECKS,
         Ok("output") => targets::output::CHECKS,
         Ok("provider") => targets::provider::CHECKS,
@@ -36,6 +44,9 @@ static CHECKS: LazyLock<&[Check]> =
 
 /// Runs one input of the fuzzer, and panics for a find.
 pub fn run(bytes: &[u8]) {
+    // These tables do not count towards the memory of the first input.
+    fleet_proto::json::pool();
+    LazyLock::force(&targets::bot::RUNTIMES);
     if let Some(input) = Input::new(bytes) {
         resources::bounded(input.bytes.len(), || CHECKS[input.check % CHECKS.len()](&input));
     }

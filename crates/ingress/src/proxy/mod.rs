@@ -4,16 +4,17 @@
 //! for `http://` addresses, for which most programs open no tunnel.
 
 mod forward;
+mod target;
 mod tunnel;
 
 use std::{net::SocketAddrV4, sync::Arc};
 
-use fleet_types::{Host, HostPort};
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::{Bytes, Incoming};
 use tonic::{Code, Status};
 
+use self::target::target;
 pub(crate) use self::tunnel::Tunnels;
 use crate::backend::Backend;
 
@@ -26,13 +27,6 @@ pub(crate) struct Proxy {
     /// The agent's end of the connection.
     pub(crate) client: SocketAddrV4,
     pub(crate) tunnels: Tunnels,
-}
-
-fn target(uri: &Uri) -> Option<HostPort> {
-    let without_login = uri.authority()?.as_str().rsplit('@').next()?;
-    let target = HostPort::parse(without_login, 80).ok()?;
-    let Host::Name(name) = target.host() else { return Some(target) };
-    Some(HostPort::new(Host::Name(name.trim_end_matches('.').into()), target.port()))
 }
 
 /// Returns whether a request is for the proxy. A program that ignores `NO_PROXY` also sends the
