@@ -182,11 +182,14 @@ fn a_log_keeps_only_its_last_lines_while_the_reserve_is_in_use() {
     let cluster = cluster.form(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.leave_free(1, "data", 40);
-    let script = "seq 300000; exec sleep infinity";
+    // One write, because some file systems lose a line that is written during a cut.
+    let script = "seq 300000 | dd bs=4M iflag=fullblock status=none; exec sleep infinity";
     cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "sh", "-c", script]);
-    let size = |name| fs::metadata(cluster.folder(1, "data").join(name)).map(|it| it.len()).ok();
-    until(10, "a short log", || {
-        (size("logs/f/a.log")? + size("logs/f/a.log.1")? <= 128 << 10).then_some(())
+    let last_lines: String = (295_001..=300_000).map(|number| format!("{number}\n")).collect();
+    let read = |name| fs::read_to_string(cluster.folder(1, "data").join(name)).ok();
+    until(10, "a short log with the last lines", || {
+        let log = read("logs/f/a.log.1")? + &read("logs/f/a.log")?;
+        (log.len() <= 128 << 10 && log.contains(&last_lines)).then_some(())
     });
 }
 

@@ -3,7 +3,7 @@
 use std::{
     cell::Cell,
     fs, io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Condvar, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -221,17 +221,28 @@ fn a_round_that_has_sent_much_freezes_for_longer_instead_of_failing() {
     fixture.assert_equal();
 }
 
-/// Counts the freezes, of which the first expires before its pass is over.
-struct ExpiresOnce(Cell<u32>);
+/// An agent whose first freeze expires before the pass is over, so that the agent writes again.
+struct ExpiresOnce {
+    home: PathBuf,
+    freezes: Cell<u32>,
+}
 
 impl Freezer for ExpiresOnce {
     fn freeze(&self) -> io::Result<()> {
-        self.0.set(self.0.get() + 1);
+        self.freezes.set(self.freezes.get() + 1);
+        if self.freezes.get() == 1 {
+            // The discarded pass is the first to read this file, so the next pass must send it.
+            fs::write(self.home.join("new"), "text")?;
+        }
         Ok(())
     }
 
     fn is_holding(&self) -> bool {
-        self.0.get() > 1
+        let has_expired = self.freezes.get() == 1;
+        if has_expired {
+            fs::write(self.home.join("a"), "later text").unwrap();
+        }
+        !has_expired
     }
 
     fn thaw(&self) {}
@@ -245,7 +256,9 @@ impl Freezer for ExpiresOnce {
 fn a_pass_that_outlasts_its_freeze_is_repeated() {
     let mut fixture = Fixture::new();
     fixture.write("a", "text");
-    let agent = ExpiresOnce(Cell::new(0));
-    fixture.read(Some(&agent)).unwrap();
-    assert_eq!(agent.0.get(), 2);
+    let agent = ExpiresOnce { home: fixture.home.clone(), freezes: Cell::new(0) };
+    fixture.sync_with(Some(&agent));
+    assert_eq!(agent.freezes.get(), 2);
+    assert_eq!(fs::read_to_string(fixture.copy().join("a")).unwrap(), "later text");
+    fixture.assert_equal();
 }

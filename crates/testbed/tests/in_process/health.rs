@@ -244,7 +244,11 @@ fn an_agent_on_a_silent_node_with_a_hold_is_named() {
         bed.node(2).fall_silent();
         pass(50).await;
         let problems = status(bed).await.problems;
-        assert!(problems.iter().any(|it| it.reason.starts_with("AGENT_")), "{problems:?}");
+        let of_agent = Vec::from_iter(problems.iter().filter(|it| it.subject == agent_name("f/a")));
+        let [problem] = of_agent[..] else { panic!("{problems:?}") };
+        assert_eq!(problem.reason, "AGENT_NOT_SERVING");
+        let cause = "agent f/a is out of service: its node is silent";
+        assert!(problem.message.starts_with(cause), "{problem:?}");
         assert!(!bed.get_agent("f/a").await.condition.unwrap().serving);
     });
 }
