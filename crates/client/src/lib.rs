@@ -33,6 +33,7 @@ pub mod sessions;
 pub mod silence;
 pub mod task_files;
 mod token;
+mod trust;
 pub mod wait;
 pub mod watch;
 

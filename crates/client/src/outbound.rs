@@ -4,18 +4,25 @@
 //! agent may reach are refused here, after the name was resolved.
 
 use std::{
+    convert::Infallible,
     io,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
     time::Duration,
 };
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::{StreamExt, stream::FuturesUnordered};
-use http::{StatusCode, Uri};
+use http::{
+    Request, Response, Uri,
+    header::{HOST, PROXY_AUTHORIZATION},
+};
+use hyper::{
+    body::{Body, Incoming},
+    client::conn::http1,
+};
+use hyper_util::rt::TokioIo;
 use rustls_native_certs::load_native_certs;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, lookup_host},
     sync::{Mutex, MutexGuard},
     task::spawn_blocking,
@@ -25,13 +32,13 @@ use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
     rustls::{
-        ClientConfig, RootCertStore,
+        RootCertStore,
         pki_types::{CertificateDer, ServerName, pem::PemObject},
     },
 };
-use tokio_util::either::Either;
+use tokio_util::{either::Either, task::AbortOnDropHandle};
 
-use crate::addresses::blocked_addresses;
+use crate::{addresses::blocked_addresses, trust::trusting};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -62,16 +69,11 @@ pub struct Options {
 }
 
 /// Reads root certificates in PEM; none unless the text has certificates, and all are valid.
-pub fn parse_roots(pem: &str) -> Option<RootCertStore> {
-    let mut roots: RootCertStore = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        roots.add(certificate.ok()?).ok()?;
-    }
-    (!roots.is_empty()).then_some(roots)
-}
-
-fn trusting(roots: RootCertStore) -> TlsConnector {
-    Arc::new(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()).into()
+pub fn parse_roots(pem: &str) -> Option<Vec<CertificateDer<'static>>> {
+    let roots: Vec<_> =
+        CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
+    let (valid, invalid) = RootCertStore::empty().add_parsable_certificates(roots.clone());
+    (valid > 0 && invalid == 0).then_some(roots)
 }
 
 /// Returns the settings of TLS with the machine's roots, as they were at most `age_max` ago.
@@ -80,12 +82,9 @@ async fn machine_tls(age_max: Duration) -> Result<TlsConnector, Error> {
     if let Some((tls, _)) = known.as_ref().filter(|(_, read)| read.elapsed() < age_max) {
         return Ok(tls.clone());
     }
-    let mut roots: RootCertStore = RootCertStore::empty();
-    roots.add_parsable_certificates(spawn_blocking(load_native_certs).await?.certs);
-    if roots.is_empty() {
-        return Err("this machine has no root certificates: install ca-certificates".into());
-    }
-    Ok(known.insert((trusting(roots), Instant::now())).0.clone())
+    let tls = trusting(spawn_blocking(load_native_certs).await?.certs)
+        .ok_or("this machine has no root certificates: install ca-certificates")?;
+    Ok(known.insert((tls, Instant::now())).0.clone())
 }
 
 fn check_address(address: IpAddr) -> Result<(), Error> {
@@ -95,8 +94,13 @@ fn check_address(address: IpAddr) -> Result<(), Error> {
     Ok(())
 }
 
+/// The error of a name that the machine could not resolve.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Unresolved(pub io::Error);
+
 async fn connect_tcp(host: &str, port: u16) -> Result<TcpStream, Error> {
-    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await.map_err(Unresolved)?.collect();
     connect_first(addresses).await
 }
 
@@ -142,28 +146,29 @@ pub fn remote_server(url: &str) -> Option<String> {
 }
 
 /// Opens a tunnel through an HTTP proxy, which resolves the host's name.
+///
+/// hyper-util's `Tunnel` would hide the status of a refusal, which the operator needs.
 async fn tunnel(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
     host_of(uri).parse().map_or(Ok(()), check_address)?;
     let proxy: Uri = options.proxy.parse()?;
-    let mut stream: TcpStream = connect_tcp(host_of(&proxy), port_of(&proxy)).await?;
+    let stream = TokioIo::new(connect_tcp(host_of(&proxy), port_of(&proxy)).await?);
     let target: String = format!("{}:{}", uri.host().unwrap_or_default(), port_of(uri));
-    let mut request: String = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
+    let mut request = Request::connect(&target).header(HOST, &target);
     if !options.proxy_login.is_empty() {
         let login: String = BASE64_STANDARD.encode(&options.proxy_login);
-        request += &format!("Proxy-Authorization: Basic {login}\r\n");
+        request = request.header(PROXY_AUTHORIZATION, format!("Basic {login}"));
     }
-    stream.write_all((request + "\r\n").as_bytes()).await?;
-    // Read single bytes, so that no byte of the tunnel is lost.
-    let mut answer: Vec<u8> = Vec::new();
-    while !answer.ends_with(b"\n\r\n") && !answer.ends_with(b"\n\n") {
-        if answer.len() >= PROXY_ANSWER_BYTES_MAX {
-            return Err("the answer does not end".into());
-        }
-        answer.push(stream.read_u8().await?);
+    let mut settings = http1::Builder::new();
+    settings.title_case_headers(true).max_buf_size(PROXY_ANSWER_BYTES_MAX);
+    let (mut sender, connection) = settings.handshake(stream).await?;
+    let _connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
+    let answer = sender.send_request(request.body(String::new())?).await?;
+    if !answer.status().is_success() {
+        return Err(format!("status {}", answer.status()).into());
     }
-    let status: &[u8] = answer.split(u8::is_ascii_whitespace).nth(1).unwrap_or_default();
-    let status: StatusCode = StatusCode::from_bytes(status)?;
-    if status.is_success() { Ok(stream) } else { Err(format!("status {status}").into()) }
+    // hyper has read no byte of the tunnel, because the client speaks first in TLS and in HTTP.
+    let tunnel = hyper::upgrade::on(answer).await?.downcast::<TokioIo<TcpStream>>();
+    Ok(tunnel.expect("hyper returns the stream that it got").io.into_inner())
 }
 
 async fn open(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
@@ -171,18 +176,13 @@ async fn open(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
         connect_tcp(host_of(uri), port_of(uri)).await?
     } else {
         let failed = |error: Error| format!("no tunnel through {}: {error}", options.proxy);
-        tunnel(uri, options).await.map_err(failed)?
+        Box::pin(tunnel(uri, options)).await.map_err(failed)?
     };
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
 /// Connects to the host of an `http` or `https` address.
-pub async fn connect(uri: &Uri) -> Result<Stream, Error> {
-    connect_with(uri, &Options::default()).await
-}
-
-/// Connects like [`connect`], with other roots or through a proxy.
 pub async fn connect_with(uri: &Uri, options: &Options) -> Result<Stream, Error> {
     let stream: TcpStream = open(uri, options).await?;
     if !is_encrypted(uri) {
@@ -190,8 +190,8 @@ pub async fn connect_with(uri: &Uri, options: &Options) -> Result<Stream, Error>
     }
     let name: ServerName<'static> = ServerName::try_from(host_of(uri).to_owned())?;
     if !options.ca.is_empty() {
-        let roots: RootCertStore = parse_roots(&options.ca).ok_or("`ca` has no certificate")?;
-        return Ok(Either::Right(trusting(roots).connect(name, stream).await?));
+        let tls = parse_roots(&options.ca).and_then(trusting).ok_or("`ca` has no certificate")?;
+        return Ok(Either::Right(tls.connect(name, stream).await?));
     }
     match machine_tls(Duration::MAX).await?.connect(name.clone(), stream).await {
         // The operator may have installed the missing root since the last reading.
@@ -200,4 +200,16 @@ pub async fn connect_with(uri: &Uri, options: &Options) -> Result<Stream, Error>
     }
     let tls: TlsConnector = machine_tls(ROOTS_KEPT_MIN).await?;
     Ok(Either::Right(tls.connect(name, open(uri, options).await?).await?))
+}
+
+/// Sends one request to the host of `uri`. Dropping the returned task closes the connection.
+pub async fn send(
+    uri: &Uri,
+    options: &Options,
+    request: Request<impl Body<Data: Send, Error = Infallible> + Send + 'static>,
+) -> Result<(Response<Incoming>, AbortOnDropHandle<hyper::Result<()>>), Error> {
+    let stream = TokioIo::new(connect_with(uri, options).await?);
+    let (mut sender, connection) = http1::handshake(stream).await?;
+    let connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    Ok((sender.send_request(request).await?, connection))
 }

@@ -61,15 +61,19 @@ async fn frame(piece: &'static str) -> io::Result<Frame<Bytes>> {
 
 impl Provider {
     pub async fn start() -> Self {
-        let own = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
-        let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
+        let mut params = rcgen::CertificateParams::new(["127.0.0.1".into()]).unwrap();
+        // `openssl req -x509` makes such a certificate.
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let own = params.self_signed(&key).unwrap();
+        let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let tls = ServerConfig::builder().with_no_client_auth();
-        let tls = tls.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+        let tls = tls.with_single_cert(vec![own.der().clone()], key).unwrap();
         let tls = TlsAcceptor::from(Arc::new(tls));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let provider = Self {
             address: listener.local_addr().unwrap(),
-            ca: own.cert.pem(),
+            ca: own.pem(),
             reply: Arc::new(Mutex::new(GOOD)),
             requests: Arc::default(),
         };
