@@ -179,6 +179,8 @@ fn the_next_backup_stores_a_lost_object_again() {
     let is_kept = files(&shop.folder).iter().any(|it| fs::read(it).is_ok_and(|it| it == content));
     assert!(is_kept, "{said:?}");
     assert_fails(&said, "make room");
+    assert_eq!(shop.marks(), ["SUSPECT", "SUSPECT"]);
+    shop.assert_status(6, "has damage that may hurt any backup");
     fs::remove_file(disk.0.path().join("filler")).unwrap();
     shop.assert_repairs(&[]);
 

@@ -10,15 +10,19 @@ use std::{
 
 use cluster_tests::{Cluster, until};
 
-use super::backup_servers::{S3_KEYS, Server, installed, s3_of_folder, sftp};
+use super::backup_servers::{S3_KEYS, Server, installed, restic_script, s3_of_folder, sftp};
 use crate::{
     backup_checks::{Disk, Shop, files},
-    backup_target::{QUICK_COPIES, assert_fails, create, ids},
+    backup_target::{QUICK_COPIES, assert_fails, create, ids, remember},
 };
 
 fn use_new_restic(shop: &mut Shop) {
     let folder = installed("backup-servers/new-restic");
     let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
+    use_path(shop, path);
+}
+
+fn use_path(shop: &mut Shop, path: String) {
     shop.cluster.end(1, "TERM");
     shop.cluster.start_with(1, |command| {
         command.env("PATH", &path);
@@ -143,6 +147,47 @@ fn with_both_versions(scenario: fn(&mut Shop, &Disk)) {
 #[test]
 fn only_the_hurt_backup_is_marked_and_can_be_deleted() {
     with_both_versions(damage_for_good);
+}
+
+/// Lets restic 0.18 ask for the variable of 0.16.4, of which the tests have no package.
+const AS_RESTIC_16: &str = r#"case " $* " in
+    *" version "*) exec echo restic 0.16.4 compiled with go1.22.2 ;;
+    *" repair packs "*) [ "$RESTIC_FEATURES" = repair-packs-v1 ] || exit 1; unset RESTIC_FEATURES
+esac"#;
+
+#[test]
+fn the_intact_parts_of_an_object_are_salvaged() {
+    for disguise in ["", AS_RESTIC_16] {
+        let disk = Disk::new("8m");
+        let mut shop = Shop::new(&disk);
+        let restic = installed("backup-servers/bin/restic");
+        let path = restic_script(&shop.cluster, &format!("{disguise}\nexec {restic:?} \"$@\""));
+        use_path(&mut shop, path);
+        shop.write("200k");
+        shop.keep(20);
+        // Only the object has the first memory now, and only the large file gets hurt.
+        ["f/a", "f/b"].iter().for_each(|agent| remember(&shop.cluster, agent, "later"));
+        let object = fs::File::options().write(true).open(shop.largest("data")).unwrap();
+        object.write_all_at(b"rotten", 100_000).unwrap();
+        shop.assert_repairs(&["--read-all"]);
+        assert_eq!(shop.marks(), ["sound", "sound"], "{disguise}");
+    }
+}
+
+#[test]
+fn a_target_that_takes_no_write_is_refused() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    shop.keep(1);
+    let other = shop.cluster.shared().join("backups");
+    fs::create_dir(&other).unwrap();
+    shop.cluster.ok(&["backup", "to", other.to_str().unwrap()]);
+    disk.fill();
+    assert_fails(&shop.at_target("to"), "took no data from n1 (No space left");
+    let mounted = Command::new("mount").args(["-o", "remount,ro"]).arg(disk.0.path()).status();
+    assert!(mounted.unwrap().success());
+    assert_fails(&shop.at_target("to"), "the daemon cannot write");
+    assert!(shop.cluster.ok(&["backup", "status"]).contains(other.to_str().unwrap()));
 }
 
 #[test]

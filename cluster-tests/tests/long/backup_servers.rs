@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command},
 };
@@ -21,6 +22,15 @@ pub fn installed(path: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(path);
     assert!(path.exists(), "{} is missing: run `scripts/test --long backups`", path.display());
     path
+}
+
+/// Returns a `PATH` on which `restic` is this shell script. The script has the usual `PATH`.
+pub fn restic_script(cluster: &Cluster, script: &str) -> String {
+    let path = std::env::var("PATH").unwrap();
+    let file = cluster.shared().join("restic");
+    fs::write(&file, format!("#!/bin/sh\nPATH={path:?}\n{script}\n")).unwrap();
+    fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
+    format!("{}:{path}", cluster.shared().display())
 }
 
 /// A server, which ends when this value is dropped.

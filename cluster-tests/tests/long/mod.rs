@@ -4,6 +4,7 @@ mod allowed_hosts;
 mod attachments;
 mod backup_faults;
 mod backup_servers;
+mod backup_tls;
 mod backups;
 mod balance;
 mod benchmarks;

@@ -193,6 +193,9 @@ pub(crate) const RULES_OF_EARLY_PURGES: u32 = 11;
 /// First version that stores the cluster's domain, and the logins of people.
 pub const RULES_OF_DOMAINS: u32 = 11;
 
+/// First version whose voters use the CA in the credentials of the backups.
+pub const RULES_OF_BACKUP_CA: u32 = 11;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

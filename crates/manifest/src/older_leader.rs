@@ -55,6 +55,11 @@ pub async fn require_hosting(client: &Client) -> Result<(), Status> {
     require(client, fleet_core::rules::RULES_OF_HOSTING).await
 }
 
+/// Fails if the leader would drop the CA of a target for backups.
+pub async fn require_backup_ca(client: &Client) -> Result<(), Status> {
+    require(client, fleet_core::rules::RULES_OF_BACKUP_CA).await
+}
+
 /// Fails unless the leader knows all settings of these fleets and agents.
 pub async fn check(
     client: &Client,

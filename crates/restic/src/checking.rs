@@ -12,6 +12,14 @@ use crate::{Effort, Restic, ResticError, fresh_directory, objects::Action, remov
 const SUSPECTS_MAX: usize = 100;
 /// Length of the id of an object, in hexadecimal digits.
 const ID_CHARS: usize = 64;
+/// Words with which restic says that it got an object, and that the content is wrong.
+const WRONG_CONTENT: [&str; 5] = [
+    "ID does not match",
+    "unexpected pack id",
+    "unexpected file size",
+    "verification failed",
+    "invalid data returned",
+];
 
 /// The data that a check reads beside the structure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +41,9 @@ pub struct Findings {
     pub corrupt: BTreeSet<String>,
     /// Set if snapshots need data that the index lacks.
     pub has_gaps: bool,
+    /// The reason why the daemon could not read the objects in `corrupt` itself. Their paths may
+    /// then have only the beginning of an id, and no repair can begin.
+    pub unconfirmed: Option<String>,
 }
 
 /// Returns the id, or its beginning, that follows `words` in a line.
@@ -43,6 +54,12 @@ fn id_after<'a>(line: &'a str, words: &str) -> Option<&'a str> {
 
 fn path(kind: &str, id: &str) -> String {
     if kind == "packs" { format!("data/{id:.2}/{id}") } else { format!("{kind}/{id}") }
+}
+
+/// Returns the kind and the id of the object at a [`path`].
+fn object_at(path: &str) -> Option<(&str, &str)> {
+    let folder = path.split_once('/')?.0;
+    Some((if folder == "data" { "packs" } else { folder }, path.rsplit_once('/')?.1))
 }
 
 /// The messages of `restic check`, sorted.
@@ -58,6 +75,14 @@ struct Complaints<'a> {
 }
 
 impl<'a> Complaints<'a> {
+    fn suspect(&mut self, kind: &'static str, id: &'a str, line: &str) {
+        self.suspects.insert((kind, id));
+        let has_wrong_content = WRONG_CONTENT.iter().any(|words| line.contains(words));
+        if has_wrong_content && self.findings.corrupt.len() < SUSPECTS_MAX {
+            self.findings.corrupt.insert(path(kind, id));
+        }
+    }
+
     fn add(&mut self, line: &'a str) {
         let pack: Option<&str> = id_after(line, "pack ").or(id_after(line, "match, want "));
         // The first test keeps the names of agents' files from the other tests.
@@ -71,11 +96,11 @@ impl<'a> Complaints<'a> {
         } else if let Some(id) = pack.filter(|id| line == format!("pack {id}: does not exist")) {
             self.findings.lost.insert(path("packs", id));
         } else if let Some(id) = pack {
-            self.suspects.insert(("packs", id));
+            self.suspect("packs", id, line);
         } else if let Some(id) = id_after(line, "loading index ").or(id_after(line, "<index/")) {
-            self.suspects.insert(("index", id));
+            self.suspect("index", id, line);
         } else if let Some(id) = id_after(line, "<snapshot/") {
-            self.suspects.insert(("snapshots", id));
+            self.suspect("snapshots", id, line);
         } else {
             self.has_corrupt_tree |= line.contains("decrypting blob");
             self.has_failed |= line.contains("<data/") || line.contains("download");
@@ -104,10 +129,11 @@ impl Restic {
         suspects: &BTreeSet<(&str, &str)>,
         known: &[String],
     ) -> Result<BTreeSet<String>, ResticError> {
-        let mut paths: BTreeSet<String> = known.iter().cloned().collect();
-        for (kind, id) in suspects.iter().take(SUSPECTS_MAX) {
+        let mut paths = BTreeSet::new();
+        let known = known.iter().filter_map(|path| object_at(path));
+        for (kind, id) in known.chain(suspects.iter().copied()).take(SUSPECTS_MAX) {
             let ids: Vec<String> =
-                if id.len() == ID_CHARS { vec![(*id).into()] } else { self.list(kind)? };
+                if id.len() == ID_CHARS { vec![id.into()] } else { self.list(kind)? };
             paths.extend(ids.iter().filter(|it| it.starts_with(id)).map(|id| path(kind, id)));
         }
         let mut corrupt: BTreeSet<String> = BTreeSet::new();
@@ -145,7 +171,14 @@ impl Restic {
         let mut complaints: Complaints<'_> = Complaints::default();
         messages.lines().for_each(|line| complaints.add(line.trim()));
         let Complaints { mut findings, suspects, has_corrupt_tree, has_failed } = complaints;
-        findings.corrupt = self.confirmed(&suspects, known)?;
+        findings.corrupt.extend(known.iter().cloned());
+        match self.confirmed(&suspects, known) {
+            Ok(corrupt) => findings.corrupt = corrupt,
+            Err(error) if findings.lost.is_empty() && findings.corrupt.is_empty() => {
+                return Err(error);
+            }
+            Err(error) => findings.unconfirmed = Some(error.to_string()),
+        }
         let has_only_gaps: bool = findings.has_gaps
             && suspects.is_empty()
             && !(has_failed || has_corrupt_tree)
@@ -163,11 +196,27 @@ impl Restic {
         }
     }
 
+    /// Stores the intact parts of an object with data anew. Returns the reason if restic cannot.
+    fn salvage(&self, id: &str) -> Result<Option<String>, ResticError> {
+        let version = self.version()?;
+        if ["0.14.", "0.15.", "0.16.0"].iter().any(|old| version.starts_with(old)) {
+            return Ok(Some(format!("restic {version} is too old for that")));
+        }
+        let run = |scratch: PathBuf| self.run_in(&scratch, Effort::Lookup, ["repair", "packs", id]);
+        match self.alone(|| self.with_scratch(run)) {
+            // Such a failure may last, and the object would keep all new backups from being sound.
+            Err(ResticError::Failed(said) | ResticError::Files { said, .. }) => Ok(Some(said)),
+            done => done.map(|()| None),
+        }
+    }
+
     /// Moves `corrupt` objects out of restic's sight, and makes the index list what the target has.
+    /// Returns the reason if the intact parts of an object have left restic's sight, too.
     ///
     /// # Errors
     /// When the repository is locked or cannot be changed.
-    pub fn repair(&self, corrupt: &[String]) -> Result<(), ResticError> {
+    pub fn repair(&self, corrupt: &[String]) -> Result<Option<String>, ResticError> {
+        let mut unsalvaged = None;
         for path in corrupt {
             let Some(content) = self.wrong_content(path)? else { continue };
             let id: &str = path.rsplit('/').next().unwrap_or_default();
@@ -181,13 +230,12 @@ impl Restic {
                          there, or set another location with `fleet-cluster backup to`"
                     ))
                 })?;
-                // Newer versions of restic save the intact parts. Version 0.14 lacks the command.
-                let _ = self
-                    .with_scratch(|it| self.run_in(&it, Effort::Lookup, ["repair", "packs", id]));
+                unsalvaged = self.salvage(id)?.or(unsalvaged);
             }
             self.object(path, Action::Remove)?;
         }
-        self.run_alone(Effort::Upkeep, &["rebuild-index", "--quiet"])
+        self.run_alone(Effort::Upkeep, &["rebuild-index", "--quiet"])?;
+        Ok(unsalvaged)
     }
 
     /// Returns whether the index has all data of these snapshots, which must exist.
@@ -224,7 +272,8 @@ mod tests {
             "pack 11111111: does not exist",
             "pack 22222222: unexpected file size: got 100, expected 204924",
             "Pack ID does not match, want 33333333, got ee2599f1",
-            "pack 44444444 contains 2 errors: [blob 2f318c86: decrypting blob failed]",
+            "pack 44444444 contains 2 errors: [blob 2f318c86: ciphertext verification failed]",
+            "pack aaaaaaaa failed to download: connection reset",
             "error: error loading index 55555555: load <index/55555555>: invalid data returned",
             "error: failed to load snapshot 66666666: LoadRaw(<snapshot/66666666>): invalid data",
             "pack 77777777: not referenced in any index",
@@ -236,7 +285,11 @@ mod tests {
         assert_eq!(complaints.findings.lost, ["data/11/11111111".to_owned()].into());
         let suspects: Vec<_> =
             complaints.suspects.iter().map(|(kind, id)| format!("{kind} {id:.1}")).collect();
-        assert_eq!(suspects, ["index 5", "packs 2", "packs 3", "packs 4", "snapshots 6"]);
+        assert_eq!(
+            suspects,
+            ["index 5", "packs 2", "packs 3", "packs 4", "packs a", "snapshots 6"]
+        );
+        assert_eq!(complaints.findings.corrupt.len(), 5, "a failed download is no damage");
         assert!(complaints.findings.has_gaps && !complaints.has_failed);
     }
 }

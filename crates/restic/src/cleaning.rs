@@ -53,10 +53,18 @@ impl Restic {
     /// Runs a command that needs the repository for itself, in spite of abandoned locks and of a
     /// full target.
     pub(crate) fn run_alone(&self, effort: Effort, arguments: &[&str]) -> Result<(), ResticError> {
+        self.alone(|| self.run(effort, arguments))
+    }
+
+    /// Like [`Self::run_alone`], for a command that `run` starts.
+    pub(crate) fn alone(
+        &self,
+        run: impl Fn() -> Result<Vec<u8>, ResticError>,
+    ) -> Result<(), ResticError> {
         let mut has_unlocked: bool = false;
         let mut has_released: bool = false;
         loop {
-            match self.run(effort, arguments) {
+            match run() {
                 Err(ResticError::Locked(_)) if !has_unlocked => {
                     has_unlocked = true;
                     self.remove_abandoned_locks()?;

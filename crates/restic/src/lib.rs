@@ -13,6 +13,7 @@ mod locks;
 mod messages;
 mod objects;
 mod s3;
+mod trial;
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
@@ -38,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     checking::{Findings, Reading},
-    location::Location,
+    location::{Location, check_ca},
     locks::QUORUM_LOST_MAX,
     messages::{means_full, means_locked},
 };
@@ -99,8 +100,14 @@ pub enum ResticError {
     /// Restic cannot find or reach a repository at the location.
     #[error("no repository can be opened there; is the folder mounted, or the server up? ({0})")]
     NoRepository(String),
-    /// The target refuses writes.
-    #[error("{is_full}; is it full? ({0})", is_full = messages::IS_FULL)]
+    /// Restic does not accept the certificate of the server.
+    #[error(
+        "the server's certificate is refused ({0}): the certificate must be valid for the host, \
+         and --ca FILE must name a private CA or a self-signed certificate"
+    )]
+    Untrusted(String),
+    /// The target refuses writes, and names no other reason than a lack of room.
+    #[error("{is_full} ({0})", is_full = messages::IS_FULL)]
     Full(String),
     /// Another process holds a lock.
     #[error(
@@ -246,6 +253,8 @@ pub struct Restic {
     credentials: BackupCredentials,
     /// The private key and the known hosts for `ssh`.
     ssh_files: [File; 2],
+    /// The root certificates for S3.
+    ca_file: File,
     /// Directory of restic's cache.
     cache: PathBuf,
     /// Id of the cluster that owns the locks of these calls.
@@ -264,12 +273,14 @@ impl Restic {
         if let Some((_, way_out)) = location.lacks(&credentials) {
             return Err(ResticError::Invalid(way_out.into()));
         }
+        check_ca(&repository.location, &credentials.s3_ca).map_err(ResticError::Invalid)?;
         // `ssh` refuses a key without a line break at its end.
         let file = |text: &str| in_memory(&format!("{}\n", text.trim()));
         let ssh_files = [file(&credentials.ssh_private_key)?, file(&credentials.ssh_known_hosts)?];
         Ok(Self {
             text: repository.location,
             location,
+            ca_file: file(&credentials.s3_ca)?,
             credentials,
             ssh_files,
             cache: work_directory("cache"),
@@ -328,6 +339,9 @@ impl Restic {
                 command.env("AWS_ACCESS_KEY_ID", &self.credentials.s3_access_key_id);
                 command.env("AWS_SECRET_ACCESS_KEY", &self.credentials.s3_secret_access_key);
                 command.env("AWS_DEFAULT_REGION", &self.credentials.s3_region);
+                if !self.credentials.s3_ca.is_empty() {
+                    command.arg("--cacert").arg(path_of(&self.ca_file));
+                }
             }
             Location::Sftp { host, .. } => {
                 let options: String = self.ssh_options();
@@ -375,6 +389,10 @@ impl Restic {
         let mut output: File = in_memory("")?;
         let errors: File = in_memory("")?;
         let mut command = self.command();
+        // Version 0.16 needs this variable for `repair packs`, and later versions refuse it.
+        if name == "repair" && self.version()?.starts_with("0.16.") {
+            command.env("RESTIC_FEATURES", "repair-packs-v1");
+        }
         command.args(arguments).current_dir(directory);
         command.stdout(output.try_clone()?).stderr(errors.try_clone()?);
         // A snapshot names its cluster in a tag.
@@ -416,6 +434,12 @@ impl Restic {
     /// When restic fails or takes too long.
     pub fn run(&self, effort: Effort, arguments: &[&str]) -> Result<Vec<u8>, ResticError> {
         self.run_in(Path::new("/"), effort, arguments)
+    }
+
+    /// Returns the version of restic, such as "0.16.4".
+    fn version(&self) -> Result<String, ResticError> {
+        let line = self.run(Effort::Probe, &["version"])?;
+        Ok(String::from_utf8_lossy(&line).split_whitespace().nth(1).unwrap_or_default().into())
     }
 
     /// Returns the id of the repository.

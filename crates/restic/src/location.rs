@@ -2,6 +2,7 @@
 
 use std::{path::Component, path::Path, str::FromStr};
 
+use fleet_client::outbound::parse_roots;
 use fleet_proto::{convert::api::HOMES, v1::BackupCredentials};
 
 /// Longest location, in bytes.
@@ -110,6 +111,22 @@ impl Location {
         };
         let empty = needed.into_iter().find(|(value, ..)| value.trim().is_empty());
         empty.map(|(_, field, way_out)| (field, way_out))
+    }
+}
+
+/// Checks the root certificates for a location. An empty text stands for those of the machine.
+///
+/// # Errors
+/// The reason and the way out, without the text, because the text may be a private key.
+pub fn check_ca(location: &str, ca: &str) -> Result<(), String> {
+    if ca.is_empty() {
+        Ok(())
+    } else if !location.starts_with("s3:") || location.starts_with("s3:http://") {
+        Err("a CA is only for s3:https://HOST/BUCKET: leave out --ca".into())
+    } else if ca.contains("PRIVATE KEY") || parse_roots(ca).is_none() {
+        Err("the file of --ca or RESTIC_CACERT must have certificates in PEM, and no key".into())
+    } else {
+        Ok(())
     }
 }
 

@@ -17,9 +17,34 @@ const RETRY: &str = "returned error, retrying after ";
 const RETRY_PAUSE_S_MAX: f64 = 30.0;
 /// Words with which targets say that they are full, that an object is missing, and that a write
 /// has failed for another reason than room.
-const FULL: [&str; 4] = ["no space left", "quota", "minimum free d", "insufficient storage"];
+const FULL: [&str; 5] =
+    ["no space left", "quota", "minimum free d", "insufficient storage", "storage cap"];
 const ABSENT: [&str; 2] = ["no such file", "does not exist"];
-const NOT_FULL: [&str; 4] = ["connection", "denied", "read-only", "timeout"];
+const NOT_FULL: &[&str] = &[
+    // The request got no answer. Go begins each such error with the method and the URL.
+    "put \"http",
+    "post \"http",
+    "dial tcp",
+    "connection",
+    "timeout",
+    "broken pipe",
+    "context canceled",
+    // The server is busy or down.
+    "request rate",
+    "slow down",
+    "too many requests",
+    "unavailable",
+    "bad gateway",
+    // The caller lacks a right.
+    "denied",
+    "forbidden",
+    "not permitted",
+    "read-only",
+    "signature",
+    "access key",
+    // The disk fails.
+    "input/output error",
+];
 /// Beginnings of the texts of [`ResticError::Full`] and [`ResticError::Locked`].
 pub(crate) const IS_FULL: &str = "the target takes no more data";
 pub(crate) const IS_LOCKED: &str = "the repository is locked";
@@ -29,7 +54,14 @@ fn has_any(line: &str, words: &[&str]) -> bool {
     words.iter().any(|word| line.contains(word))
 }
 
-/// Returns whether the failure of a node, which arrives as text, is that of a full target.
+/// Returns whether making room may help after a write has failed with these words.
+///
+/// SFTP and many S3 servers name no reason when their disk is full, so an unknown reason counts.
+pub(crate) fn may_lack_room(why: &str) -> bool {
+    has_any(why, &FULL) || !has_any(why, NOT_FULL) && !has_any(why, &ABSENT)
+}
+
+/// Returns whether the failure of a node, which arrives as text, may be that of a full target.
 pub fn means_full(failure: &str) -> bool {
     // Nodes of release 0.3.0 pass on restic's own words.
     failure.contains(IS_FULL) || failure.contains("Save(<") && has_any(failure, &FULL)
@@ -128,8 +160,7 @@ pub(crate) fn error(
     messages: String,
 ) -> ResticError {
     let is_refused = |line: &str| -> bool {
-        // Many servers report a full disk as an internal error.
-        line.contains("Save(<") && !has_any(line, &NOT_FULL)
+        line.contains("Save(<") && may_lack_room(line)
             || !matches!(command, "restore" | "check") && has_any(line, &FULL[..1])
     };
     // Agents choose the names of their files, so messages about files decide first.
@@ -137,12 +168,18 @@ pub(crate) fn error(
         ResticError::Files { said, messages }
     } else if messages.contains("wrong password") {
         ResticError::WrongPassword
+    } else if said.contains("x509: ") {
+        ResticError::Untrusted(said)
     } else if messages.contains("Is there a repository") || cannot_open(&messages) {
         ResticError::NoRepository(said)
     } else if has_any(&messages, &["is already locked", "invalid lock"]) {
         ResticError::Locked(said)
     } else if messages.lines().any(is_refused) {
-        ResticError::Full(said)
+        ResticError::Full(if has_any(&messages, &FULL) {
+            format!("it is full: {said}")
+        } else {
+            said
+        })
     } else if matches!(command, "check" | "stats") {
         ResticError::Files { said, messages }
     } else {
@@ -164,6 +201,23 @@ mod tests {
             "subprocess ssh: Permission denied; *** failed"
         );
         assert_eq!(summary("unable to open cache: empty\nFatal: full\n", &credentials), "full");
+    }
+
+    #[test]
+    fn a_target_is_called_full_only_if_it_says_so() {
+        for (why, makes_room, is_called_full) in [
+            ("Put \"https://nas/b\": dial tcp: lookup nas: no such host", false, false),
+            ("Put \"https://nas/b\": connect: network is unreachable", false, false),
+            ("Please reduce your request rate.", false, false),
+            ("The specified bucket does not exist", false, false),
+            ("sftp: \"Failure\" (SSH_FX_FAILURE)", true, false),
+            ("Storage backend has reached its minimum free drive threshold.", true, true),
+        ] {
+            let messages = format!("Save(<data/82504d321a>) {RETRY}1s: {why}");
+            let text = error("backup", Some(1), why.into(), messages).to_string();
+            assert_eq!(means_full(&text), makes_room, "{text}");
+            assert_eq!(text.contains("full"), is_called_full, "{text}");
+        }
     }
 
     #[test]

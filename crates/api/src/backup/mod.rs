@@ -1,10 +1,11 @@
 //! `fleet.v1.BackupService`.
 //!
-//! `target.rs` checks and sets the target, and `stored.rs` reads the backups there.
+//! `trial.rs` tries a target, `target.rs` sets it, and `stored.rs` reads the backups there.
 
 mod relay;
 mod stored;
 mod target;
+mod trial;
 
 use std::{
     fs::File,

@@ -62,12 +62,13 @@ impl Api {
         let mut backups: Vec<Stored> = listing.backups();
         backups.sort_by_key(|backup| Reverse(backup.time));
         let show = |backup: Stored| -> v1::Backup {
-            let is_checked: bool =
-                backup.cluster == self.identity.cluster.as_str() && backup.serial <= checks.serial;
+            let is_own = backup.cluster == self.identity.cluster.as_str();
+            let is_checked: bool = is_own && backup.serial <= checks.serial;
             let soundness: BackupSoundness = match is_checked {
                 _ if backup.is_among(&checks.damaged) || !listing.has_parts(&backup) => {
                     BackupSoundness::Damaged
                 }
+                _ if is_own && checks.has_unresolved_damage() => BackupSoundness::Suspect,
                 true => BackupSoundness::Sound,
                 false => BackupSoundness::Unchecked,
             };

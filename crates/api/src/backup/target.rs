@@ -5,27 +5,26 @@ use fleet_control::{
         recovery_code::RecoveryCode,
         sealing::{Sealed, hide_credentials, open_repository, seal_credentials},
     },
-    backup::repository::{Location, Restic, ResticError, open_or_create},
-    leader::backups::{NODES_AT_ONCE, UpNode},
+    proposer::voter_too_old,
 };
 use fleet_core::{
     Operation, Outcome, State,
     commands::SetBackupTarget,
     model::{BackupRun, BackupTarget, Retention},
+    rules::RULES_OF_BACKUP_CA,
 };
 use fleet_proto::{
     convert::api::timestamp,
-    error::{invalid_field, status, target_failed},
-    host::{CheckRepositoryRequest, Repository},
+    error::{invalid_field, status},
+    host::Repository,
     resource,
     v1::{self, BackupCredentials, SetBackupTargetRequest, SetBackupTargetResponse},
 };
-use fleet_restic::in_background;
+use fleet_restic::{Location, check_ca};
 use fleet_types::{
     Timestamp,
     limits::{BACKUP_CREDENTIALS_BYTES_MAX, BACKUP_INTERVALS_S, BACKUPS_KEPT_MAX},
 };
-use futures::{StreamExt, stream};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -63,6 +62,7 @@ fn show_run(run: &BackupRun) -> v1::BackupRun {
 pub(crate) fn show(state: &State) -> v1::BackupStatus {
     let Some(backups) = state.backups() else { return v1::BackupStatus::default() };
     let Retention { last, hourly, daily, weekly } = backups.target.retention;
+    let damage_unresolved = backups.checks.has_unresolved_damage();
     v1::BackupStatus {
         target: backups.is_on.then(|| v1::BackupTarget {
             location: backups.target.location.clone(),
@@ -72,10 +72,11 @@ pub(crate) fn show(state: &State) -> v1::BackupStatus {
         last_run: backups.last.as_ref().map(show_run),
         complete_time: unless_never(backups.complete),
         check_time: unless_never(backups.checks.checked),
-        prove_time: unless_never(backups.checks.proved),
+        prove_time: unless_never(backups.checks.proved).filter(|_| !damage_unresolved),
         repair_time: unless_never(backups.checks.repaired),
         damaged_backup_ids: backups.checks.damaged.clone(),
         damage: backups.checks.damage.clone(),
+        damage_unresolved,
     }
 }
 
@@ -127,6 +128,7 @@ fn complete(
         s3_access_key_id: or(given.s3_access_key_id, known.s3_access_key_id),
         s3_secret_access_key: or(given.s3_secret_access_key, known.s3_secret_access_key),
         s3_region: or(given.s3_region, known.s3_region),
+        s3_ca: or(given.s3_ca, known.s3_ca),
         ssh_private_key: or(given.ssh_private_key, known.ssh_private_key),
         ssh_known_hosts: or(given.ssh_known_hosts, known.ssh_known_hosts),
     };
@@ -164,44 +166,6 @@ impl Api {
         })
     }
 
-    /// Creates the repository if there is none, and lets every voter open it. Returns warnings.
-    async fn check_target(&self, repository: &Repository) -> Result<Vec<String>, Status> {
-        let nodes = self.raft.read(|state| UpNode::voters(&self.identity, state));
-        let leader = nodes.iter().find(|node| node.id == self.raft.id());
-        let leader = leader.map_or_else(|| self.raft.id().to_string(), |node| node.name.clone());
-        let own = repository.clone();
-        let opened = in_background(|cancelled| open_or_create(&Restic::new(own, cancelled)?)).await;
-        let id = opened.map_err(|error| match error {
-            ResticError::WrongPassword => target_failed(
-                "the location has a repository with another password: name that password with \
-                 --password-file, or choose another location",
-            ),
-            error => target_failed(format!("on node {leader}, {error}")),
-        })?;
-        let ask = |mut node: UpNode| {
-            let request = CheckRepositoryRequest { repository: Some(repository.clone()) };
-            async move { (node.client.check_repository(request).await, node) }
-        };
-        let calls: Vec<_> = nodes.into_iter().map(ask).collect();
-        let mut answers = stream::iter(calls).buffered(NODES_AT_ONCE);
-        let mut warnings = Vec::new();
-        while let Some((answer, node)) = answers.next().await {
-            let answer = answer.map_err(|it| target_failed(node.failure(&it)))?.into_inner();
-            let name = &node.name;
-            if answer.repository_id != id {
-                let why = format!("nodes {name} and {leader} see different repositories there");
-                return Err(target_failed(format!("{why}: all nodes must share the folder")));
-            }
-            if answer.is_on_own_disk {
-                warnings.push(format!(
-                    "the folder lies on a disk of node {name}, so the backups are lost with that \
-                     machine; is the folder mounted?"
-                ));
-            }
-        }
-        Ok(warnings)
-    }
-
     /// Checks a target, and sets it.
     pub(super) async fn set_target(
         &self,
@@ -224,6 +188,15 @@ impl Api {
             known.unwrap_or_else(|| BackupCredentials { password: code, ..Default::default() });
         let names_password = !given.password.is_empty();
         let credentials = complete(&location, given, known)?;
+        check_ca(&target.location, &credentials.s3_ca)
+            .map_err(|why| invalid("credentials.s3_ca", "", why))?;
+        // The proposer cannot see the CA, because the credentials are encrypted.
+        if !credentials.s3_ca.is_empty() && self.raft.rules() < RULES_OF_BACKUP_CA {
+            return Err(voter_too_old(&[]));
+        }
+        let is_present = self
+            .raft
+            .read(|state| state.backups().is_some_and(|it| it.target.location == target.location));
         // A target retains its password when the cluster gets a new recovery code.
         let is_code: bool = self
             .secrets
@@ -242,7 +215,8 @@ impl Api {
         // The proposer refuses the command while a voter is too old. Create no repository then.
         let is_new = self.proposer.allows(&operation)
             && !self.is_done(&request.request_id, &request).await?;
-        let warnings = if is_new { self.check_target(&repository).await? } else { Vec::new() };
+        let warnings =
+            if is_new { self.check_target(&repository, is_present).await? } else { Vec::new() };
         let ticket = ticket(self.change(&request.request_id, &request, operation).await?);
         Ok(SetBackupTargetResponse { ticket, password, warnings })
     }

@@ -244,6 +244,11 @@ pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
 fn of_damage(backups: &Backups, now: Timestamp) -> Option<Problem> {
     let fleet_core::model::BackupChecks { damaged, damage, repaired, .. } = &backups.checks;
     let location: &str = &backups.target.location;
+    if backups.checks.has_unresolved_damage() {
+        let message = format!("{location} has damage that may hurt any backup ({damage})");
+        let action = "`fleet-cluster backup now` tries the repair again, and says why it fails";
+        return Some(problem("BACKUP_DAMAGED", message, action));
+    }
     if let Some(latest) = damaged.first() {
         let count: usize = damaged.len();
         let message: String =

@@ -55,7 +55,7 @@ fn command_groups(path: &str) -> &'static [Group] {
 
 const WAITING: Group = ("Waiting", "wait no-wait timeout");
 const THIS_NODE: Group = ("This node", "advertise name listen config no-start timeout");
-const CREDENTIALS: Group = ("Credentials", "password-file ssh-key ssh-known-hosts");
+const CREDENTIALS: Group = ("Credentials", "password-file ca ssh-key ssh-known-hosts");
 
 /// Groups of the options that define agents and fleets. Each command has only some of the options.
 const DEFINITION: &[Group] = &[

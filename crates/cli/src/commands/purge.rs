@@ -56,7 +56,7 @@ fn report(fleet: &str, result: &PurgeFleetResponse) {
     if !result.backup_location.is_empty() {
         eprintln!(
             "earlier backups at {} hold its data until their retention or `fleet-cluster backup \
-             delete` removes them",
+             delete` removes them; a bucket with versions holds the data until those expire",
             result.backup_location
         );
     }

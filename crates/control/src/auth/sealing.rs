@@ -319,6 +319,12 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_of_credentials_with_a_ca_stays_what_it_is() {
+        let credentials = BackupCredentials::decode(&b"\x0a\x03tea\x3a\x03pem"[..]).unwrap();
+        assert_eq!([credentials.password, credentials.s3_ca], ["tea", "pem"]);
+    }
+
+    #[test]
     fn the_fingerprint_of_a_request_depends_on_the_key() {
         let (fleet, name) = ("shop".parse().unwrap(), "openai".parse().unwrap());
         let of = |root: u8, value| fingerprint(&[root; 32], &fleet, &name, value);

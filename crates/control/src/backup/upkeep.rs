@@ -84,6 +84,8 @@ pub(crate) struct Upkeep {
     /// Ids of the snapshots with a state that this leader has seen, and has not tried to delete.
     pub(crate) expected: BTreeSet<String>,
     pub(crate) has_pruned: bool,
+    /// The reason why the reserve at the target is not complete.
+    pub(crate) reserve_failure: Option<String>,
     has_repaired: bool,
     has_read: bool,
     /// Set if snapshots need lost data. Restic prunes nothing while such a snapshot exists.
@@ -100,6 +102,7 @@ impl Upkeep {
             replaced: Vec::new(),
             expected: BTreeSet::new(),
             has_pruned: false,
+            reserve_failure: None,
             has_repaired: false,
             has_read: false,
             has_gaps: false,
@@ -107,10 +110,9 @@ impl Upkeep {
     }
 
     /// Fills the reserve as far as possible, because a backup without it is better than none.
-    fn fill_reserve(&self, restic: &Restic) {
-        if let Err(error) = restic.fill_reserve(self.home_bytes.unwrap_or(0)) {
-            tracing::warn!(%error, "the reserve at the target of the backups is not complete");
-        }
+    fn fill_reserve(&mut self, restic: &Restic) {
+        let filled = restic.fill_reserve(self.home_bytes.unwrap_or(0));
+        self.reserve_failure = filled.err().map(|error| error.to_string());
     }
 
     fn forget(&mut self, restic: &Restic, ids: &[&str], is_full: bool) -> Result<(), ResticError> {
@@ -169,12 +171,19 @@ impl Upkeep {
         // No backup counts as sound until a check has said which ones are hurt.
         checks.serial = 0;
         checks.corrupt = findings.corrupt.into_iter().collect();
-        restic.repair(&checks.corrupt).map_err(|error| {
+        let repaired = match findings.unconfirmed {
+            Some(why) => Err(ResticError::Invalid(why)),
+            None => restic.repair(&checks.corrupt),
+        };
+        let unsalvaged = repaired.map_err(|error| {
             ResticError::Invalid(format!(
                 "the repair of damage ({}) failed: {error}",
                 checks.damage
             ))
         })?;
+        if let Some(why) = unsalvaged {
+            checks.damage += &format!("; the intact parts were not salvaged: {why}");
+        }
         checks.corrupt.clear();
         checks.repaired = clock::now();
         self.has_repaired = true;

@@ -133,7 +133,7 @@ pub struct BackupRun {
 pub struct BackupChecks {
     /// Start of the latest check.
     pub checked: Timestamp,
-    /// Number of the latest backup that the check has covered.
+    /// Number of the latest backup that the check has covered. New damage resets it to 0.
     pub serial: u64,
     /// Ids of the damaged backups, the latest first.
     pub damaged: Vec<String>,
@@ -151,4 +151,11 @@ pub struct BackupChecks {
     pub shares: u32,
     /// Number of shares that the present round has read.
     pub shares_read: u32,
+}
+
+impl BackupChecks {
+    /// Returns whether damage was found, and no check after a repair has named the hurt backups.
+    pub fn has_unresolved_damage(&self) -> bool {
+        self.serial == 0 && !self.damage.is_empty()
+    }
 }

@@ -57,7 +57,7 @@ use crate::{
     host::Host,
 };
 
-/// Opens the repository, as each backup will.
+/// Opens the repository, as each backup will, and tries what this node needs as the leader.
 pub(crate) async fn check(
     request: CheckRepositoryRequest,
 ) -> Result<CheckRepositoryResponse, Status> {
@@ -67,7 +67,13 @@ pub(crate) async fn check(
         let device = |path: &Path| fs::metadata(path).ok().map(|about| about.dev());
         let own = [HOMES, "/"].map(|path| device(Path::new(path)));
         let is_on_own_disk = restic.folder().is_some_and(|folder| own.contains(&device(folder)));
-        Ok(CheckRepositoryResponse { repository_id, is_on_own_disk })
+        let refused_write = restic.try_object()?.unwrap_or_default();
+        Ok(CheckRepositoryResponse {
+            repository_id,
+            is_on_own_disk,
+            has_tried_object: true,
+            refused_write,
+        })
     };
     in_background(check).await.map_err(target_failed)
 }

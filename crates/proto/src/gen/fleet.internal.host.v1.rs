@@ -3231,6 +3231,12 @@ pub struct CheckRepositoryResponse {
     /// True for a folder on the file system of the node's HOMEs or of its operating system.
     #[prost(bool, tag = "2")]
     pub is_on_own_disk: bool,
+    /// True if the node has tried to write, read and delete an object. Release 0.4.0 does not try.
+    #[prost(bool, tag = "3")]
+    pub has_tried_object: bool,
+    /// The failure of the write, if the target may be full. Other failures fail the call.
+    #[prost(string, tag = "4")]
+    pub refused_write: ::prost::alloc::string::String,
 }
 impl ::prost::Name for CheckRepositoryResponse {
     const NAME: &'static str = "CheckRepositoryResponse";
@@ -4125,7 +4131,7 @@ pub mod agent_host_service_client {
                 );
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Opens the repository of the backups.
+        /// Opens the repository of the backups, and writes, reads and deletes an object there.
         pub async fn check_repository(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckRepositoryRequest>,
@@ -4342,7 +4348,7 @@ pub mod agent_host_service_server {
             tonic::Response<super::ImportHomeResponse>,
             tonic::Status,
         >;
-        /// Opens the repository of the backups.
+        /// Opens the repository of the backups, and writes, reads and deletes an object there.
         async fn check_repository(
             &self,
             request: tonic::Request<super::CheckRepositoryRequest>,

@@ -8179,6 +8179,10 @@ pub struct BackupCredentials {
     /// Public keys of the server, as in the file `known_hosts`. Required for SFTP.
     #[prost(string, tag = "6")]
     pub ssh_known_hosts: ::prost::alloc::string::String,
+    /// For S3: certificates in PEM that replace the machines' root certificates. Either the server's
+    /// CA, or the server's own certificate.
+    #[prost(string, tag = "7")]
+    pub s3_ca: ::prost::alloc::string::String,
 }
 impl ::prost::Name for BackupCredentials {
     const NAME: &'static str = "BackupCredentials";
@@ -8209,7 +8213,7 @@ pub struct BackupStatus {
     /// Start of the latest proof of a restore. Absent before the first proof.
     ///
     /// Since that time, the leader has read back all data that the target had then, and has restored
-    /// the state of a sound backup.
+    /// the state of a sound backup. Also absent while `damage_unresolved` is true.
     #[prost(message, optional, tag = "5")]
     pub prove_time: ::core::option::Option<::prost_types::Timestamp>,
     /// Time at which the leader last found damage and repaired the repository. Absent for never.
@@ -8221,6 +8225,9 @@ pub struct BackupStatus {
     /// The latest damage in words; empty if there never was any.
     #[prost(string, tag = "8")]
     pub damage: ::prost::alloc::string::String,
+    /// True from the discovery of damage until it is repaired and a check has named the hurt backups.
+    #[prost(bool, tag = "9")]
+    pub damage_unresolved: bool,
 }
 impl ::prost::Name for BackupStatus {
     const NAME: &'static str = "BackupStatus";
@@ -8255,7 +8262,7 @@ pub struct BackupRun {
     #[prost(bool, tag = "6")]
     pub complete: bool,
     /// The failure in words; empty if there was none. After a complete backup, the reason why old
-    /// backups were not removed.
+    /// backups were not removed, or why the reserve of room was not written.
     #[prost(string, tag = "7")]
     pub problem: ::prost::alloc::string::String,
     /// Files that no backup can keep, such as sockets: one line for each of the first ten HOMEs.
@@ -8594,6 +8601,8 @@ pub enum BackupSoundness {
     Sound = 2,
     /// The state or a HOME may fail to restore.
     Damaged = 3,
+    /// The target has damage that is not resolved, and that may hurt this backup.
+    Suspect = 4,
 }
 impl BackupSoundness {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8606,6 +8615,7 @@ impl BackupSoundness {
             Self::Unchecked => "BACKUP_SOUNDNESS_UNCHECKED",
             Self::Sound => "BACKUP_SOUNDNESS_SOUND",
             Self::Damaged => "BACKUP_SOUNDNESS_DAMAGED",
+            Self::Suspect => "BACKUP_SOUNDNESS_SUSPECT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8615,6 +8625,7 @@ impl BackupSoundness {
             "BACKUP_SOUNDNESS_UNCHECKED" => Some(Self::Unchecked),
             "BACKUP_SOUNDNESS_SOUND" => Some(Self::Sound),
             "BACKUP_SOUNDNESS_DAMAGED" => Some(Self::Damaged),
+            "BACKUP_SOUNDNESS_SUSPECT" => Some(Self::Suspect),
             _ => None,
         }
     }
@@ -8716,9 +8727,10 @@ pub mod backup_service_client {
         }
         /// Sets the target of the backups, and starts the first backup.
         ///
-        /// The call creates the repository if there is none, and succeeds only if every node that is up
-        /// can open the repository. Allow three minutes for the call. Send it to a voter, because the
-        /// called node can read the credentials.
+        /// The call creates the repository if there is none, and succeeds only if every voter that is up
+        /// can open the repository, and write, read and delete an object there. The present location may
+        /// be full. Allow four minutes for the call. Send it to a voter, because the called node can read
+        /// the credentials.
         pub async fn set_backup_target(
             &mut self,
             request: impl tonic::IntoRequest<super::SetBackupTargetRequest>,
@@ -8978,9 +8990,10 @@ pub mod backup_service_server {
     pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
         /// Sets the target of the backups, and starts the first backup.
         ///
-        /// The call creates the repository if there is none, and succeeds only if every node that is up
-        /// can open the repository. Allow three minutes for the call. Send it to a voter, because the
-        /// called node can read the credentials.
+        /// The call creates the repository if there is none, and succeeds only if every voter that is up
+        /// can open the repository, and write, read and delete an object there. The present location may
+        /// be full. Allow four minutes for the call. Send it to a voter, because the called node can read
+        /// the credentials.
         async fn set_backup_target(
             &self,
             request: tonic::Request<super::SetBackupTargetRequest>,

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use fleet_proto::v1::BackupCredentials;
 use fleet_text::Text;
@@ -15,6 +15,9 @@ pub struct Credentials {
     /// File with the password of the restic repository; - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
+    /// For S3: PEM file with the server's CA or self-signed certificate [default: $RESTIC_CACERT]
+    #[arg(long, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
     /// For SFTP: file with a private key without a passphrase
     #[arg(long, value_name = "FILE")]
     pub ssh_key: Option<PathBuf>,
@@ -39,11 +42,19 @@ impl Credentials {
     pub fn read(&self, location: &str) -> Result<BackupCredentials> {
         let is_s3 = location.starts_with("s3:");
         let variable = |name| std::env::var(name).ok().filter(|_| is_s3).unwrap_or_default();
+        let uses_tls = is_s3 && !location.starts_with("s3:http://");
+        let of_restic = std::env::var_os("RESTIC_CACERT").filter(|it| uses_tls && !it.is_empty());
+        let s3_ca = match &self.ca {
+            Some(file) => read("--ca", Some(file))?,
+            None => read("RESTIC_CACERT", of_restic.map(PathBuf::from).as_ref())
+                .context("RESTIC_CACERT must name one file with the server's CA, or be unset")?,
+        };
         Ok(BackupCredentials {
             password: read("--password-file", self.password_file.as_ref())?,
             s3_access_key_id: variable("AWS_ACCESS_KEY_ID"),
             s3_secret_access_key: variable("AWS_SECRET_ACCESS_KEY"),
             s3_region: variable("AWS_DEFAULT_REGION"),
+            s3_ca,
             ssh_private_key: read("--ssh-key", self.ssh_key.as_ref())?,
             ssh_known_hosts: read("--ssh-known-hosts", self.ssh_known_hosts.as_ref())?,
         })

@@ -31,6 +31,7 @@ pub fn table(backups: &[Backup]) -> String {
             match backup.soundness() {
                 BackupSoundness::Sound => "sound".into(),
                 BackupSoundness::Damaged => "DAMAGED".into(),
+                BackupSoundness::Suspect => "SUSPECT".into(),
                 BackupSoundness::Unchecked | BackupSoundness::Unspecified => "-".into(),
             },
         ]
@@ -51,10 +52,15 @@ pub async fn delete(
     wait: Wait,
 ) -> Result<()> {
     if damaged {
-        ids = ask(client).await?.status.unwrap_or_default().damaged_backup_ids;
+        let status = ask(client).await?.status.unwrap_or_default();
+        ids = status.damaged_backup_ids;
         let backups: Vec<Backup> = listed(client).await?.backups;
         ids.retain(|id| backups.iter().any(|backup| backup.id == *id));
         if ids.is_empty() {
+            ensure!(
+                !status.damage_unresolved,
+                "only a repair finds out which backups are damaged: run `fleet-cluster backup now`"
+            );
             eprintln!("no backup is known to be damaged");
             return Ok(());
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
+use fleet_manifest::older_leader;
 use fleet_proto::v1::{
     BackupRetention, BackupRun, BackupStatus, BackupTarget, ClearBackupTargetRequest,
     GetBackupStatusRequest, GetBackupStatusResponse, SetBackupTargetRequest, StartBackupRequest,
@@ -114,7 +115,9 @@ fn is_of_attempt(status: &BackupStatus, time: Option<prost_types::Timestamp>) ->
 /// Describes the latest attempt, and fails unless its backup is complete.
 pub(super) fn report(status: &BackupStatus) -> Result<()> {
     let run: BackupRun = status.last_run.clone().unwrap_or_default();
-    if is_of_attempt(status, status.repair_time) {
+    if status.damage_unresolved {
+        eprintln!("warning: the target has damage that may hurt any backup ({})", status.damage);
+    } else if is_of_attempt(status, status.repair_time) {
         eprintln!("warning: the target needed a repair ({})", status.damage);
     }
     if !status.damaged_backup_ids.is_empty() {
@@ -140,6 +143,9 @@ pub(super) fn report(status: &BackupStatus) -> Result<()> {
 /// Sets the target, and waits for the first backup.
 pub async fn set(global: &Global, client: &Client, args: &To) -> Result<()> {
     let credentials = Some(args.credentials.read(&args.location)?);
+    if credentials.as_ref().is_some_and(|it| !it.s3_ca.is_empty()) {
+        older_leader::require_backup_ca(client).await?;
+    }
     let present = ask(client).await?.status.and_then(|status| status.target);
     let target = Some(args.target(present.unwrap_or_default()));
     let request = SetBackupTargetRequest { target, credentials, request_id: request_id() };
@@ -198,6 +204,9 @@ fn ago(time: Option<prost_types::Timestamp>, absent: &str) -> String {
 /// Returns the ages of the latest complete backup and of the latest proof, in words.
 pub fn summary(status: &BackupStatus) -> String {
     let latest: String = ago(status.complete_time, "none yet");
+    if status.damage_unresolved {
+        return format!("{latest}; the target is DAMAGED");
+    }
     let damaged: String = match status.damaged_backup_ids.len() {
         0 => String::new(),
         count => format!("; DAMAGED backups: {count}"),
@@ -220,6 +229,10 @@ fn describe(status: &BackupStatus) -> String {
         ("checked", ago(status.check_time, "not yet")),
         ("proved", ago(status.prove_time, "not yet")),
         ("repaired", ago(status.repair_time, "")),
+        (
+            "unresolved",
+            if status.damage_unresolved { status.damage.clone() } else { String::new() },
+        ),
         ("damaged", status.damaged_backup_ids.join(" ")),
         ("left out", run.left_out.iter().flat_map(|line| ["\n  ", line]).collect()),
         ("problem", run.problem),

@@ -33,8 +33,8 @@ const PASSES_MAX: usize = 6;
 const NAMED_MAX: usize = 10;
 const LEFT_OUT_CHARS_MAX: usize = 400;
 /// The way out if the retention makes too little room.
-const MAKE_ROOM: &str = "to make room, keep fewer backups with `fleet-cluster backup to`, or use \
-                         `fleet-cluster backup delete`";
+const MAKE_ROOM: &str = "if the target lacks room, keep fewer backups with `fleet-cluster backup \
+                         to`, or use `fleet-cluster backup delete`";
 
 /// The catalog of a new backup, while the leader adds the parts.
 #[derive(Default)]
@@ -273,7 +273,7 @@ impl Attempt<'_> {
             let listing: Listing = match self.upkeep(Upkeep::check).await {
                 Ok(Some(listing)) => listing,
                 Ok(None) => continue,
-                Err(why) if is_full => return Err(format!("the target is full, and {why}")),
+                Err(why) if is_full => return Err(format!("the target refuses writes, and {why}")),
                 Err(why) => return stored.and(Err(format!("the backup is not read back: {why}"))),
             };
             if is_full {
@@ -292,6 +292,11 @@ impl Attempt<'_> {
                 self.upkeep(move |upkeep, restic| upkeep.clean(restic, &listing, false)).await;
             if let Some(why) = cleaned.err().filter(|_| run.problem.is_empty()) {
                 run.problem = format!("old backups are not removed: {why}");
+            }
+            if let Some(why) = self.upkeep.reserve_failure.take().filter(|_| run.problem.is_empty())
+            {
+                let why = self.own_failure(&ResticError::Invalid(why));
+                run.problem = format!("the reserve at the target is not written: {why}");
             }
             let is_damaged: bool = self.upkeep.record.checks.damaged.contains(&run.id);
             return if is_damaged { Err(self.damage()) } else { Ok(()) };
