@@ -2,18 +2,16 @@
 
 use std::{io, time::Duration};
 
-use fleet_client::outbound::{Options, connect_with};
+use fleet_client::outbound::{Options, send};
 use futures::future::BoxFuture;
 use http::{
     HeaderValue, Request, Response,
     header::{HOST, USER_AGENT},
 };
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{body::Bytes, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use hyper::body::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse};
 use tokio::time::timeout;
-use tokio_util::task::AbortOnDropHandle;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -37,10 +35,8 @@ impl Fetcher {
         headers.insert(HOST, server.ok_or("the address lacks https://")?.as_str().parse()?);
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("fleet-cluster"));
         *request.uri_mut() = uri.path_and_query().map_or("/", |it| it.as_str()).parse()?;
-        let stream = TokioIo::new(connect_with(&uri, &self.0).await?);
-        let (mut sender, connection) = http1::handshake(stream).await?;
-        let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
+        let (answer, _connection) = send(&uri, &self.0, request.map(Full::new)).await?;
+        let (head, body) = answer.into_parts();
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
         Ok(Response::from_parts(head, body.to_bytes()))
     }

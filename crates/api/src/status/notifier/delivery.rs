@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::outbound;
+use fleet_client::outbound::{self, Options};
 use fleet_control::auth::{keyring::Keyring, sealing::open_target};
 use fleet_core::{State, model::Notifier};
 use fleet_proto::v1::{NotifierTarget, notifier::Kind};
@@ -18,13 +18,10 @@ use fleet_types::{NotifierName, Timestamp};
 use hmac::{Hmac, Mac};
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use prometheus::{IntCounterVec, Opts};
 use serde_json::Value;
 use sha2::Sha256;
 use tokio::time::timeout;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::message::Message;
 
@@ -114,10 +111,8 @@ async fn exchange(
     message: &Message,
     may_follow: bool,
 ) -> Result<Option<Failure>, Error> {
-    let stream = TokioIo::new(outbound::connect(uri).await?);
-    let (mut sender, connection) = http1::handshake(stream).await?;
-    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    let answer = sender.send_request(request(target, uri, message.body(target))?).await?;
+    let request = request(target, uri, message.body(target))?;
+    let (answer, _connection) = outbound::send(uri, &Options::default(), request).await?;
     let (head, body) = answer.into_parts();
     if head.status.is_success() {
         return Ok(None);

@@ -76,7 +76,8 @@ fn azure_works_through_a_proxy_and_with_a_private_ca() {
         assert!(call().await.body.contains("secret set f/login"));
         set_secret(bed, "gateway", "Bearer R2F0ZXdheVRva2Vu").await;
         set_secret(bed, "login", "user:wrong").await;
-        call().await.json(502);
+        let refusal = call().await.json(502).to_string();
+        assert!(refusal.contains("status 407"), "{refusal}");
         set_secret(bed, "login", "user:word").await;
         assert_eq!(provider.take().len(), 1, "the trial of the login");
         provider.answer(Reply(500, JSON, &["R2F0ZXdheVRva2Vu"]));

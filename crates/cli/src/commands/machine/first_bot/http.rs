@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use fleet_client::outbound;
+use fleet_client::outbound::{self, Options};
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,10 +57,8 @@ pub async fn get(url: &str, headers: &[(&str, String)]) -> Result<Answer> {
     }
     let request = request.body(String::new())?;
     let exchange = async {
-        let stream = TokioIo::new(outbound::connect(&uri).await?);
-        let (mut sender, connection) = http1::handshake(stream).await?;
-        tokio::spawn(connection);
-        let (head, body) = sender.send_request(request).await?.into_parts();
+        let (answer, _connection) = outbound::send(&uri, &Options::default(), request).await?;
+        let (head, body) = answer.into_parts();
         let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
         let json = serde_json::from_slice(&bytes).unwrap_or_default();
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Answer { status: head.status, json })
