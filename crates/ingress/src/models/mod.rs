@@ -38,6 +38,7 @@ mod listener;
 mod mask;
 mod meter;
 mod plain;
+mod reached;
 mod request;
 mod scanner;
 mod service;

@@ -19,7 +19,7 @@ use hyper_util::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
-use super::{Body, Error};
+use super::{Body, Error, reached::Reached};
 use crate::backend::{Backend, Connection};
 
 /// End of the host names under which the pool knows agents. No real host has such a name.
@@ -82,7 +82,7 @@ async fn connect_agent(
 enum Connector {
     /// With the further wait for an agent's start.
     Agents(Arc<dyn Backend>, Duration),
-    Urls(Arc<Options>),
+    Urls(Arc<Options>, Arc<Reached>),
 }
 
 impl tower::Service<Uri> for Connector {
@@ -99,16 +99,17 @@ impl tower::Service<Uri> for Connector {
         let connecting = async move {
             match &connector {
                 Self::Agents(backend, wait) => connect_agent(backend.as_ref(), &uri, *wait).await,
-                Self::Urls(options) => {
-                    Ok(Box::new(outbound::connect_with(&uri, options).await?)
-                        as Box<dyn Connection>)
+                Self::Urls(options, reached) => {
+                    let connect = || outbound::connect_with(&uri, options);
+                    let stream = reached.connect(uri.host().unwrap_or_default(), connect).await?;
+                    Ok(Box::new(stream) as Box<dyn Connection>)
                 }
             }
         };
         // An agent may have to wake before its node opens the connection.
         let waking = match self {
             Self::Agents(_, wait) => Duration::from_secs(WAKE_SECONDS_MAX) + *wait,
-            Self::Urls(_) => Duration::ZERO,
+            Self::Urls(..) => Duration::ZERO,
         };
         let limit = CONNECTING_MAX + waking;
         let late = move || format!("no connection within {} s", limit.as_secs());
@@ -132,7 +133,7 @@ pub(super) async fn send_once(
     request: Request<Body>,
     options: Options,
 ) -> Result<Response<Incoming>, legacy::Error> {
-    pool(Connector::Urls(Arc::new(options))).request(request).await
+    pool(Connector::Urls(Arc::new(options), Arc::default())).request(request).await
 }
 
 /// The connections of this node to providers.
@@ -140,6 +141,7 @@ pub(super) struct Upstream {
     /// The pools with the times of their last use. Routes share a pool only if their options are
     /// equal, so that no route uses a connection that only another route's CA has verified.
     to_urls: Mutex<HashMap<Options, (Pool, Instant)>>,
+    reached: Arc<Reached>,
     to_agents: Pool,
     /// The pool for requests with [`LastTarget`].
     to_awaited_agents: Pool,
@@ -149,6 +151,7 @@ impl Upstream {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
         Self {
             to_urls: Mutex::default(),
+            reached: Arc::default(),
             to_agents: pool(Connector::Agents(backend.clone(), Duration::ZERO)),
             to_awaited_agents: pool(Connector::Agents(backend, START_WAIT)),
         }
@@ -162,7 +165,7 @@ impl Upstream {
             return known.clone();
         }
         pools.retain(|_, (_, used)| used.elapsed() < IDLE_MAX);
-        let new: Pool = pool(Connector::Urls(Arc::new(options.clone())));
+        let new: Pool = pool(Connector::Urls(Arc::new(options.clone()), self.reached.clone()));
         pools.insert(options, (new.clone(), Instant::now()));
         new
     }
