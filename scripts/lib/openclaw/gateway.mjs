@@ -39,6 +39,8 @@ export class Gateway {
   otherTexts = [];
   /** @type {Promise<unknown> | undefined} The model answers only after this promise. */
   thinking;
+  /** While true, the route reaches no provider. */
+  isProviderAway = false;
   /** @type {Record<string, string>} Further variables of the gateway. */
   environment = {};
   #token = randomUUID();
@@ -85,6 +87,7 @@ export class Gateway {
     const number = said.replace(CONTEXT, "").match(/(?<=question )\d+/g)?.at(-1);
     if (number) this.questions[number].turns += 1;
     await this.thinking;
+    if (this.isProviderAway) return void response.writeHead(502).end();
     // Telegram gets no preview of a short text.
     const content = `This is answer ${number}, with the kind regards of your shop.`;
     sendReply(call, { content }, response);
@@ -99,6 +102,7 @@ export class Gateway {
   async configure() {
     this.#port = await freePort();
     const baseUrl = `${await serve((...call) => this.complete(...call))}/v1`;
+    this.environment.FLEET_MODEL_URL ??= baseUrl;
     const models = [{ id: "model", name: "model" }];
     const fleet = { baseUrl, apiKey: "made-up", api: "openai-completions", models };
     const auth = { mode: "token", token: this.#token };

@@ -112,6 +112,17 @@ const SCENES = {
     await awaitAll(asked, "answers");
     gateway.otherTexts.length = 0;
   },
+  async "stop-without-provider"() {
+    gateway.isProviderAway = true;
+    const asked = ask();
+    await awaitAll(asked, "turns");
+    await gateway.host.stop();
+    assert.deepEqual(gateway.otherTexts, []);
+    gateway.isProviderAway = false;
+    await gateway.start();
+    await awaitAll(asked, "answers");
+    gateway.otherTexts.length = 0;
+  },
   async "busy-stop"() {
     const asked = [];
     let stopped;

@@ -2,7 +2,11 @@
 //
 // A stopping gateway finishes its runs, but asks all customers behind them to write again. During
 // the delay, new messages stay in the spool for the next process.
+//
+// A stopping gateway whose route reaches no provider ends at once. Its node may be sick, and the
+// runs would end there with an apology, while the next node can resume them.
 "use strict";
+const { subscribe } = require("node:diagnostics_channel");
 const { hasQueuedTurns } = require("./unanswered.cjs");
 
 const POLL_MS = 250;
@@ -10,6 +14,8 @@ const POLL_MS = 250;
 const QUIET_POLLS = 12;
 // The host kills a gateway after 330 s.
 const DELAY_MAX_MS = 300_000;
+// The node answers with these statuses if it gets no answer from a provider.
+const NO_PROVIDER = [502, 504];
 
 let hasSignal = false;
 
@@ -40,8 +46,18 @@ function stopWhenQuiet(stop) {
   }, POLL_MS);
 }
 
+/** @type {(event: { request: any, response: { statusCode: number } }) => void} */
+function noteResponse({ request: { origin, path }, response }) {
+  const route = process.env.FLEET_MODEL_URL;
+  if (!hasSignal || !route || !NO_PROVIDER.includes(response.statusCode)) return;
+  if (!`${new URL(origin).origin}${path}`.startsWith(route)) return;
+  console.error("the gateway leaves its turns to the next process, because no provider answers");
+  process.exit(0);
+}
+
 /** @returns {void} */
 function delaySigterm() {
+  subscribe("undici:request:headers", noteResponse);
   const { emit } = process;
   process.emit = (event, ...rest) => {
     const pass = () => emit.call(process, event, ...rest);
