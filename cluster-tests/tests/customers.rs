@@ -40,6 +40,11 @@ fn slow_bad_day_of_real_bots_needs_no_operator() {
     chaos(&["--bad-day", "--nanobots=7", "--minutes=6"]);
 }
 
+#[test]
+fn slow_bad_day_without_names_or_room_costs_no_answer() {
+    chaos(&["--bad-day=dns-fails,homes-full", "--nanobots=4", "--minutes=5"]);
+}
+
 const NANOBOT: [&str; 2] = ["--runtime=nanobot", "--channels=polling,webhook,matrix,mail"];
 const OPENCLAW: [&str; 2] = ["--runtime=openclaw", "--channels=polling,whatsapp"];
 const SERVICE_FAULTS: &str = "--only=service-fails,service-limits,service-hangs,service-resets,\

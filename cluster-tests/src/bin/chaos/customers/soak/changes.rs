@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::desk::{Desk, insist, rounds};
+use super::desk::{Desk, insist_for, rounds};
 
 const PERIOD: Duration = Duration::from_secs(30);
 
@@ -45,8 +45,8 @@ fn compare(round: u64, seen: &str, list: &Value) -> Result<()> {
     Ok(())
 }
 
-fn await_effect(desk: &Desk, round: u64) -> Result<()> {
-    insist(|| {
+fn await_effect(desk: &Desk, round: u64, limit: Duration) -> Result<()> {
+    insist_for(limit, || {
         let list: Value =
             serde_json::from_str(&desk.run(&["agent", "list", "lab", "-o", "json"])?)?;
         compare(round, &desk.read_home("lab/reader", "seen")?, &list)
@@ -55,15 +55,15 @@ fn await_effect(desk: &Desk, round: u64) -> Result<()> {
     Ok(())
 }
 
-/// Makes changes until `end`. Each round must take effect before the next round replaces it.
-pub fn work(desk: &Desk, end: Instant) {
+/// Makes changes until `end`. Each round must take effect within `limit`, before the next one.
+pub fn work(desk: &Desk, limit: Duration, end: Instant) {
     let mut previous: u64 = 0;
     for round in rounds(PERIOD, end) {
-        desk.check("changes", await_effect(desk, previous));
+        desk.check("changes", await_effect(desk, previous, limit));
         desk.check("changes", change(desk, round));
         previous = round;
     }
-    desk.check("changes", await_effect(desk, previous));
+    desk.check("changes", await_effect(desk, previous, limit));
 }
 
 #[cfg(test)]

@@ -91,10 +91,11 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     // Growth fails no day, because conversations grow and every daemon restarts.
     soak.samples.print_verdict(soak.length);
     broken.extend(soak.desk.print_verdict());
-    ensure!(broken.is_empty(), "{}", broken.join("\n"));
-    println!("\nthe day has broken no promise; the restore of its last backup follows");
+    println!("\nbroken promises before the restore of the last backup: {broken:#?}");
     soak.desk.deadline.take();
-    soak.restore(&mut run.cluster)?;
+    let restored = guarded(|| soak.restore(&mut run.cluster));
+    broken.extend(restored.err().map(|error| format!("the restore: {error:#}")));
+    ensure!(broken.is_empty(), "{}", broken.join("\n"));
     println!("\nno promise is broken");
     Ok(())
 }
@@ -120,7 +121,8 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
     };
     let ended = thread::scope(|scope| {
         scope.spawn(|| tasks::work(desk, end));
-        scope.spawn(|| changes::work(desk, end));
+        // After a failover, idle agents start behind all bots.
+        scope.spawn(|| changes::work(desk, HEALING, end));
         scope.spawn(|| edits::work(desk, &bots, end));
         scope.spawn(|| backups.work(desk, backups::PERIOD.max(length / BACKUPS), end));
         while Instant::now() + CLOSING < end {

@@ -18,7 +18,7 @@ use crate::customers::{
 };
 
 /// Longest time until the cluster serves again, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// An acknowledged task.
@@ -54,11 +54,15 @@ impl fmt::Display for TimeIsUp {
 }
 
 /// Repeats an attempt until it succeeds, or returns the last error after [`PATIENCE`].
-pub fn insist<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+pub fn insist<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    insist_for(PATIENCE, attempt)
+}
+
+pub fn insist_for<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let began: Instant = Instant::now();
     loop {
         match attempt() {
-            Err(error) if !error.is::<TimeIsUp>() && began.elapsed() < PATIENCE => {
+            Err(error) if !error.is::<TimeIsUp>() && began.elapsed() < limit => {
                 thread::sleep(RETRY_PAUSE)
             }
             outcome => return outcome,

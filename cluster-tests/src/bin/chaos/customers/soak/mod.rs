@@ -113,7 +113,7 @@ impl Soak {
         let end: Instant = began + length;
         thread::scope(|scope| {
             scope.spawn(|| tasks::work(desk, end));
-            scope.spawn(|| changes::work(desk, end));
+            scope.spawn(|| changes::work(desk, desk::PATIENCE, end));
             scope.spawn(|| writes::work(desk, end));
             scope.spawn(|| backups.work(desk, backups::PERIOD, end));
             let mut faults: Vec<Fault> = Vec::new();
