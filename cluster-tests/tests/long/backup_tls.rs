@@ -62,8 +62,7 @@ fn minio(cluster: &Cluster, is_self_signed: bool) -> Server {
     server
 }
 
-fn with_agent(hosts: Cluster, nodes: u32) -> Cluster {
-    let cluster = hosts.form(nodes, CALM);
+fn with_agent(cluster: Cluster) -> Cluster {
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &[]);
     cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", "head -c 200k /dev/urandom > large"]);
@@ -145,14 +144,14 @@ fn back_up_repair_and_restore(mut cluster: Cluster) {
 
 #[test]
 fn a_self_signed_server_is_repaired_and_restores_a_new_machine() {
-    let cluster = with_agent(Cluster::hosts(1), 1);
+    let cluster = with_agent(Cluster::hosts(1).form(1, CALM));
     let _server = minio(&cluster, true);
     back_up_repair_and_restore(cluster);
 }
 
 #[test]
 fn a_server_with_a_private_ca_does_the_same_with_new_restic() {
-    let mut cluster = with_agent(Cluster::hosts(1), 1);
+    let mut cluster = with_agent(Cluster::hosts(1).form(1, CALM));
     let _server = minio(&cluster, false);
     let script = format!("exec {:?} \"$@\"", installed("backup-servers/bin/restic"));
     let path = restic_script(&cluster, &script);
@@ -162,7 +161,7 @@ fn a_server_with_a_private_ca_does_the_same_with_new_restic() {
 
 #[test]
 fn damage_is_recorded_while_only_restic_reaches_the_target() {
-    let mut cluster = with_agent(Cluster::hosts(1), 1);
+    let mut cluster = with_agent(Cluster::hosts(1).form(1, CALM));
     let _server = minio(&cluster, true);
     restart_with_roots(&mut cluster, 1, "ca.pem");
     let set = set_target(&cluster, &[]);
@@ -186,7 +185,7 @@ fn damage_is_recorded_while_only_restic_reaches_the_target() {
 
 #[test]
 fn a_follower_that_could_not_repair_the_target_is_named() {
-    let mut cluster = with_agent(Cluster::hosts(3), 3);
+    let mut cluster = with_agent(Cluster::hosts(3).form(3, CALM));
     let _server = minio(&cluster, true);
     for (host, roots) in [(1, "ca.pem"), (2, "ca.pem"), (3, "other.pem")] {
         restart_with_roots(&mut cluster, host, roots);
@@ -207,7 +206,8 @@ fn backups_go_on_during_an_upgrade_and_a_ca_waits_for_its_end() {
     let mut hosts = Cluster::hosts(3);
     let old = release(LAST_RELEASE);
     (1..=3).for_each(|host| hosts.set_program(host, &old));
-    let mut cluster = with_agent(hosts, 3);
+    // The guards of a release refuse the long leases of `CALM`.
+    let mut cluster = with_agent(hosts.form(3, "default"));
     let _server = minio(&cluster, false);
     (1..=3).for_each(|host| restart_with_roots(&mut cluster, host, "ca.pem"));
     let ca = file(&cluster, "ca.pem");
