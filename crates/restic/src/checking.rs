@@ -18,7 +18,7 @@ const WRONG_CONTENT: [&str; 5] = [
     "unexpected pack id",
     "unexpected file size",
     "verification failed",
-    "invalid data returned",
+    "invalid data",
 ];
 
 /// The data that a check reads beside the structure.
