@@ -21,8 +21,9 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 3] = [
+const HARMLESS: [&str; 4] = [
     // The server keeps the value if the field is absent.
+    "fleet.v1.BackupCredentials.s3_ca",
     "fleet.v1.MovePolicy.heal",
     // Options of the call, which no secret stores.
     "fleet.v1.SetSecretRequest.at_once",
