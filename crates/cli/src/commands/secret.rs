@@ -187,7 +187,7 @@ fn stored(stored: &v1::Secret, is_unchanged: bool) -> String {
     if stored.agents == 0 {
         return format!(
             "{name} is stored. Agents get it once they or their fleet name it: `--secret`, or \
-             `secrets` in a manifest. Name a model's key only in its route, which hides the key"
+             `secrets` in a manifest"
         );
     }
     let agents = match stored.agents {
