@@ -41,7 +41,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("AGENT_UNREADY", Critical, "{} is not ready", "agent logs {}"),
     kind("AGENT_NOT_SERVING", Critical, "{} is out of service", "agent get {}"),
     kind("AGENT_MESSAGES_FAILING", Critical, "the messages of {} keep failing", "agent logs {}"),
-    kind("AGENT_MESSAGE_UNANSWERED", Critical, "{} keeps customers waiting", "agent get {}"),
+    kind("AGENT_MESSAGE_UNANSWERED", Critical, "{} keeps guests waiting", "agent get {}"),
     kind("AGENT_CHANNEL_DOWN", Critical, "{} has a channel that is down", "agent get {}"),
     kind("AGENTS_UNWELL", Critical, "further agents have problems", "agent list"),
     kind("ROUTE_BROKEN", Critical, "a model route of {} is broken", "fleet get {}"),
