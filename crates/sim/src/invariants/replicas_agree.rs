@@ -6,7 +6,8 @@ use fleet_core::State;
 use crate::invariants::Broken;
 
 pub(crate) fn check(index: u64, one: &State, other: &State) -> Result<(), Broken> {
-    if one.digest() == other.digest() {
+    // The comparison is much quicker than two digests, but it also covers derived fields.
+    if one == other || one.digest() == other.digest() {
         return Ok(());
     }
     Err(Broken { promise: "replicas agree", seen: format!("states differ at index {index}") })
