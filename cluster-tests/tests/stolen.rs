@@ -49,7 +49,8 @@ pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
     if let Some(release) = release {
         (1..=voters + 1).for_each(|host| cluster.set_program(host, release));
     }
-    let mut cluster = cluster.form(1, CALM);
+    // The guards of a release refuse the long leases of `CALM`.
+    let mut cluster = cluster.form(1, if release.is_some() { "default" } else { CALM });
     for host in 2..=voters {
         assert_eq!(cluster.join(host, &cluster.token(&["--role", "voter"])).code, 0);
         cluster.start(host);
