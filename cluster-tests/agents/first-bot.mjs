@@ -2,7 +2,7 @@
 //
 // The model greets with the name in its persona, and recalls a guest's name. Below /public, the
 // list of models needs no key. GET /write?from=ID&text=TEXT sends the bot a message, and /texts lists its replies.
-// After /tools?refused=yes, the model takes no tools.
+// After /tools?refused=yes, the model takes the one tool of a trial call, but not those of a gateway.
 // Usage: node first-bot.mjs HOST PORT KEY TOKEN
 import { createServer } from "node:http";
 
@@ -42,6 +42,6 @@ createServer(async (request, response) => {
   if (given !== key && path !== "/public/models") return send(401, { error: { message: `Incorrect key ${given}` } });
   if (path.endsWith("/models")) return send(200, { data: MODELS.map((name) => ({ id: name })) });
   if (!MODELS.includes(parameters.model)) return send(404, { error: { message: "No such model" } });
-  if (refusesTools && parameters.tools) return send(400, { error: { message: "does not support tools" } });
+  if (refusesTools && parameters.tools?.length > 1) return send(400, { error: { message: "too many tools" } });
   return sendReply(parameters, { content: replyTo(parameters.messages) }, response);
 }).listen(Number(port), host);

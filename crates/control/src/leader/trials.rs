@@ -87,10 +87,15 @@ fn should_run(agent: &Agent) -> bool {
     agent.desired == Desired::Running && agent.lifecycle == Lifecycle::Live
 }
 
+fn has_tools(agent: &Agent) -> bool {
+    agent.spec.bot.as_ref().is_some_and(|bot| bot.has_tools())
+}
+
 /// The settings for which a result holds.
 #[derive(PartialEq)]
 struct Settings {
     model: String,
+    has_tools: bool,
     route: ModelRoute,
     secret_versions: Vec<Option<u64>>,
 }
@@ -175,6 +180,7 @@ impl Trials<'_> {
             agent: payer.map(|it| it.id.to_string()).unwrap_or_default(),
             model: model.into(),
             is_bot: payer.is_some_and(|it| it.spec.bot.is_some()),
+            has_tools: payer.is_some_and(has_tools),
         };
         let record = state.nodes().get(&node);
         let name = record.map(|it| it.name.to_string()).unwrap_or_default();
@@ -226,6 +232,7 @@ impl Trials<'_> {
         let Some(placement) = &agent.placement else { return };
         let settings = || Settings {
             model: agent.spec.model.clone(),
+            has_tools: has_tools(agent),
             route: route.clone(),
             secret_versions: route.secrets().map(|it| secret_version(state, fleet, it)).collect(),
         };

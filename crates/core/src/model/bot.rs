@@ -59,6 +59,12 @@ pub struct BotChannel {
 }
 
 impl Bot {
+    /// Returns whether the gateway offers tools to the model when somebody writes on a channel.
+    pub fn has_tools(&self) -> bool {
+        const TOOLS: [&str; 4] = ["shell", "files", "web", "sessions"];
+        self.audience == Audience::Me || self.allow.iter().any(|it| TOOLS.contains(&it.as_str()))
+    }
+
     /// Returns the audiences that the owner may choose, because they give nobody more abilities.
     ///
     /// The audience `me` has all abilities, and a wider audience would get those in `allow`.

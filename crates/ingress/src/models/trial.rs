@@ -71,6 +71,23 @@ fn questions(api: Api, model: &str) -> Vec<(String, Value)> {
     }
 }
 
+/// Returns a tool in the form that the question at `path` needs.
+fn tool(api: Api, path: &str) -> Value {
+    let name = "unused";
+    let description = "Never call this tool.";
+    let schema = json!({"type": "object", "properties": {"text": {"type": "string"}}});
+    let mut function = json!({"name": name, "description": description, "parameters": schema});
+    match api {
+        Api::Anthropic => json!({"name": name, "description": description, "input_schema": schema}),
+        Api::Gemini => json!({"functionDeclarations": [function]}),
+        _ if path == "responses" => {
+            function["type"] = "function".into();
+            function
+        }
+        _ => json!({"type": "function", "function": function}),
+    }
+}
+
 /// Returns the agent of calls that nobody pays for. No counter and no report gets this name.
 fn nobody() -> AgentId {
     "no/agent".parse().expect("a valid name")
@@ -81,6 +98,8 @@ struct Trial<'a> {
     target: Target<'a>,
     /// None outside a daemon.
     upstream: Option<&'a Upstream>,
+    /// True if the question offers a tool.
+    has_tools: bool,
 }
 
 impl Trial<'_> {
@@ -142,7 +161,11 @@ impl Trial<'_> {
     /// Asks the model in each form until the provider accepts one. Refused forms cost nothing.
     async fn chat(&self) -> Result<TokenCounts, Fault> {
         let mut refusal = None;
-        for (path, body) in questions(self.target.route.api(), &self.target.subject.model) {
+        let api = self.target.route.api();
+        for (path, mut body) in questions(api, &self.target.subject.model) {
+            if self.has_tools {
+                body["tools"] = json!([tool(api, &path)]);
+            }
             match self.ask(&path, body).await {
                 Err(fault) if fault.cause == Cause::Model || fault.cause.is_in_request() => {
                     refusal.get_or_insert(fault);
@@ -160,6 +183,7 @@ impl Trial<'_> {
             return ModelTrial { state: State::Answered.into(), message: String::new() };
         };
         let model = &self.target.subject.model;
+        let tools = if self.has_tools { ". This bot's model must take tools" } else { "" };
         let (state, message) = match cause {
             Cause::Account => (
                 State::KeyRefused,
@@ -169,7 +193,7 @@ impl Trial<'_> {
                 State::ModelRefused,
                 format!(
                     "the provider refuses a chat with {model:.100} ({why}): check the model's \
-                     name, and the provider's address"
+                     name, and the provider's address{tools}"
                 ),
             ),
             _ => (
@@ -184,13 +208,13 @@ impl Trial<'_> {
 impl Entry {
     /// Carries out a trial for the leader; none if the request lacks its route.
     pub(super) async fn try_route(&self, request: TryModelRequest) -> Option<ModelTrial> {
-        let TryModelRequest { fleet, route, agent, model, is_bot } = request;
+        let TryModelRequest { fleet, route, agent, model, is_bot, has_tools } = request;
         let fleet = fleet?;
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
         target.subject.model.clone_from(&model);
         target.subject.is_conversation = true;
-        let trial = Trial { target, upstream: Some(&self.upstream) };
+        let trial = Trial { target, upstream: Some(&self.upstream), has_tools };
         let Some(agent) = payer else {
             // The result raises no problem, because a key may lack only the right to list models.
             return Some(trial.verdict(trial.call("models", None).await.err().as_ref()));
@@ -239,6 +263,6 @@ pub async fn try_model(route: &ModelRoute, key: &str, model: &str) -> ModelTrial
     };
     let mut target = Target::called(&fleet, &nobody(), STANDALONE).expect("the only route");
     target.subject.model = model.into();
-    let trial = Trial { target, upstream: None };
+    let trial = Trial { target, upstream: None, has_tools: false };
     trial.verdict(Box::pin(trial.chat()).await.err().as_ref())
 }

@@ -290,6 +290,9 @@ pub struct TryModelRequest {
     /// True if the agent is a bot, whose model must be able to chat.
     #[prost(bool, tag = "5")]
     pub is_bot: bool,
+    /// True if the bot offers tools to its model, which some models refuse.
+    #[prost(bool, tag = "6")]
+    pub has_tools: bool,
 }
 impl ::prost::Name for TryModelRequest {
     const NAME: &'static str = "TryModelRequest";

@@ -32,6 +32,7 @@ fn answer(request: &Request<String>) -> Response<String> {
         Some("overloaded") => (503, error("overloaded")),
         Some("mute") => (200, json!({})),
         Some("new") if question.get("max_tokens").is_some() => (400, error("unsupported")),
+        Some("plain") if question.get("tools").is_some() => (400, error("no_tools")),
         Some("newest") if request.uri() != "/v1/responses" => (404, error("no_chat_model")),
         Some(_) => (200, json!({"usage": {"prompt_tokens": 4, "completion_tokens": 2}})),
     };
@@ -118,6 +119,18 @@ fn a_bot_is_done_only_after_its_model_has_answered() {
         let request = ApplyManifestRequest { manifest, no_wait: true, ..Default::default() };
         ManifestServiceClient::new(bed.admin()).apply_manifest(request).await.unwrap();
         wait_for(bed, "f/a", Reason::ModelFailing).await;
+    });
+}
+
+#[test]
+fn a_model_without_tools_suits_only_a_bot_without_tools() {
+    run(async |bed| {
+        let provider = Server::start(answer).await;
+        set_key(bed, "right").await;
+        apply(bed, &manifest(&provider, "plain", ", bot: {audience: everyone}")).await.unwrap();
+        for bot in [", bot: {audience: everyone, allow: [web]}", BOT] {
+            assert_never_done(bed, &manifest(&provider, "plain", bot), "must take tools").await;
+        }
     });
 }
 
