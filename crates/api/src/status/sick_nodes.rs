@@ -89,6 +89,8 @@ fn way_around(node: &Node, hindrance: &Hindrance) -> String {
 
 /// Says what becomes of the agents of a sick node.
 fn consequence(state: &State, node: &Node, remedy: Option<&Remedy>) -> String {
+    let placements = state.placed_on(node.id).filter_map(|id| state.agent(id)?.placement.as_ref());
+    let leaving = placements.filter(|placement| placement.evicting).count();
     match remedy {
         _ if node.status == NodeStatus::Fenced => "the node is fenced".into(),
         Some(Remedy { hindrance: Some(why), .. }) => {
@@ -96,6 +98,7 @@ fn consequence(state: &State, node: &Node, remedy: Option<&Remedy>) -> String {
         }
         Some(Remedy { fences: true, .. }) => "its agents move when its lease has ended".into(),
         Some(_) => "the affected agents move when their copies are current".into(),
+        None if leaving > 0 => format!("agents are stopping there in order to move ({leaving})"),
         None => match state.placed_on(node.id).len() {
             0 => "it has no agents now".into(),
             count => format!("no further move is planned for the agents there ({count})"),

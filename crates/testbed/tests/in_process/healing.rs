@@ -106,6 +106,15 @@ fn a_full_disk_moves_agents_only_while_healing_is_on() {
 }
 
 #[test]
+fn an_agent_that_is_slow_to_stop_counts_as_leaving() {
+    with_agent(async |bed| {
+        bed.amend_reports("f/a", |report| report.gone = false);
+        bed.node(2).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
+        await_words(bed, "stopping there in order to move (1)").await;
+    });
+}
+
+#[test]
 fn a_node_that_loses_large_packets_is_fenced_although_it_could_register_again() {
     with_agent(async |bed| {
         bed.node(2).set_sickness(Sickness { loses_large_frames: true, ..Sickness::default() });
