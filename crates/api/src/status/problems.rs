@@ -374,11 +374,12 @@ fn of_node(state: &State, node: &Node, found: &mut Vec<Problem>) {
         let message = format!(
             "{name} is held: if it is lost, its agents wait for at least {minutes} min {left} s{ends}"
         );
-        found.push(problem(
-            "NODE_HELD",
-            message,
-            "`fleet-cluster node release` the node when it is up again",
-        ));
+        let action = if hold.ending {
+            "wait, because the hold is already ending"
+        } else {
+            "`fleet-cluster node release` the node when it is up again"
+        };
+        found.push(problem("NODE_HELD", message, action));
     }
     let Some(report) = node.report.as_ref().filter(|_| node.status == NodeStatus::Active) else {
         return;

@@ -232,6 +232,21 @@ fn a_lost_node_is_no_room() {
 }
 
 #[test]
+fn a_released_node_needs_no_second_release() {
+    run(async |bed| {
+        let mut nodes = NodeServiceClient::new(bed.admin());
+        let lease = Duration::from_secs(600).try_into().ok();
+        let hold = v1::HoldNodeRequest { name: bed.node(1).name(), lease, ..Default::default() };
+        nodes.hold_node(hold).await.unwrap();
+        pass(5).await;
+        assert!(bed.problem("NODE_HELD").await.unwrap().action.contains("node release"));
+        let release = v1::ReleaseNodeRequest { name: bed.node(1).name(), ..Default::default() };
+        nodes.release_node(release).await.unwrap();
+        assert!(bed.problem("NODE_HELD").await.unwrap().action.starts_with("wait"));
+    });
+}
+
+#[test]
 fn an_agent_on_a_silent_node_with_a_hold_is_named() {
     run(async |bed| {
         bed.join(Role::Worker).await;
