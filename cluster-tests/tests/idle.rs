@@ -287,9 +287,15 @@ fn memory_goes_to_swap_only_as_far_as_it_is_wanted_and_allowed() {
     create(&cluster, "f/files", 0, &requests);
     let limit = memory_setting(&cluster, "f/files", "memory.memsw.limit_in_bytes", "memory.max");
     assert_eq!(limit, (2_u64 << 30).to_string());
-    let write = format!("head -c 80M /dev/zero >{}/file", disk.path().display());
-    cluster.ok(&["agent", "exec", "-n", "f/files", "--", "sh", "-c", &write]);
-    until(20, "the cached file", || (charge(&cluster, "f/files")[0] > 80).then_some(()));
+    let file = disk.path().join("file");
+    let exec =
+        |line: String| cluster.ok(&["agent", "exec", "-n", "f/files", "--", "sh", "-c", &line]);
+    exec(format!("head -c 120M /dev/zero >{file:?}"));
+    until(20, "the cached file", || {
+        // Some kernels drop unused pages from the cache within seconds.
+        exec(format!("cat {file:?} >/dev/null"));
+        (charge(&cluster, "f/files")[0] > 80).then_some(())
+    });
     assert!(!cluster.cli(&["status"]).out.contains("agent f/files has"), "a cache is no leak");
 }
 
