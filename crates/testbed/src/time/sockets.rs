@@ -41,19 +41,33 @@ impl Sockets {
         unsafe { libc::poll(&raw mut asked, 1, 0) != 0 }
     }
 
+    /// Returns the open file descriptors. One `poll` replaces a system call for each number.
+    fn open_descriptors(&self) -> Vec<RawFd> {
+        loop {
+            let known = self.highest.load(Ordering::Relaxed);
+            let question = |fd: RawFd| libc::pollfd { fd, events: 0, revents: 0 };
+            let mut asked = Vec::from_iter((0..=known + GAP_MAX).map(question));
+            // SAFETY: the pointer and the length are those of one vector. After a failure, all
+            // descriptors count as open.
+            let result = unsafe { libc::poll(asked.as_mut_ptr(), asked.len() as libc::nfds_t, 0) };
+            asked.retain(|it| it.revents & libc::POLLNVAL == 0);
+            match asked.last() {
+                Some(last) if result >= 0 && last.fd > known => {
+                    self.highest.store(last.fd, Ordering::Relaxed);
+                }
+                _ => return asked.iter().map(|it| it.fd).collect(),
+            }
+        }
+    }
+
     fn is_any_sending(&self) -> bool {
         let mut all: Vec<RawFd> = Vec::new();
         let mut is_any: bool = false;
-        for fd in (0..).take_while(|fd| *fd <= self.highest.load(Ordering::Relaxed) + GAP_MAX) {
-            match tcp_info(fd) {
-                Err(Errno::EBADF) => continue,
-                Err(_) => {}
-                Ok(info) => {
-                    all.push(fd);
-                    is_any |= is_sending(&info);
-                }
+        for fd in self.open_descriptors() {
+            if let Ok(info) = tcp_info(fd) {
+                all.push(fd);
+                is_any |= is_sending(&info);
             }
-            self.highest.fetch_max(fd, Ordering::Relaxed);
         }
         if is_any {
             all.into_iter().for_each(acknowledge);
