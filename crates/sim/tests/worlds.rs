@@ -29,13 +29,23 @@ fn a_seed_replays_exactly() {
     assert_eq!((one.digest, one.entries), (other.digest, other.entries));
 }
 
+/// Returns the seed at which the search for a mistake begins. A wrong seed only costs time.
+fn likely_seed(mistake: Mistake) -> u64 {
+    match mistake {
+        Mistake::CountsFromTheGrant => 29,
+        Mistake::CountsFromTheOldestAnswer => 49,
+        _ => 0,
+    }
+}
+
 /// Checks that every mistake breaks the first promise within a few seeds.
 #[test]
 #[cfg_attr(not(feature = "planted"), ignore = "needs planted mistakes: cargo xtask test")]
 fn every_mistake_is_caught() {
     let catch = |mistake: Mistake| {
         let world = |seed| run(Options { mistake: Some(mistake), ..options(seed) }).err();
-        let caught = (0..WORLDS).find_map(|seed| Some((seed, world(seed)?)));
+        let first = likely_seed(mistake);
+        let caught = (first..WORLDS).chain(0..first).find_map(|seed| Some((seed, world(seed)?)));
         let (seed, broken) =
             caught.unwrap_or_else(|| panic!("{mistake:?} was not caught, or never planted"));
         assert_eq!(broken.promise, "agents run once", "{mistake:?}");
