@@ -61,8 +61,9 @@ pub struct BotChannel {
 impl Bot {
     /// Returns whether the gateway offers tools to the model when somebody writes on a channel.
     pub fn has_tools(&self) -> bool {
-        const TOOLS: [&str; 4] = ["shell", "files", "web", "sessions"];
-        self.audience == Audience::Me || self.allow.iter().any(|it| TOOLS.contains(&it.as_str()))
+        // Runtimes define the abilities, so an unknown one counts as a tool.
+        let is_tool = |ability: &String| !matches!(ability.as_str(), "commands" | "models");
+        self.audience == Audience::Me || self.allow.iter().any(is_tool)
     }
 
     /// Returns the audiences that the owner may choose, because they give nobody more abilities.

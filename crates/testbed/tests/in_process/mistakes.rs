@@ -128,7 +128,8 @@ fn a_model_without_tools_suits_only_a_bot_without_tools() {
         let provider = Server::start(answer).await;
         set_key(bed, "right").await;
         apply(bed, &manifest(&provider, "plain", ", bot: {audience: everyone}")).await.unwrap();
-        for bot in [", bot: {audience: everyone, allow: [web]}", BOT] {
+        let allowing = |ability| format!(", bot: {{audience: everyone, allow: [{ability}]}}");
+        for bot in [&allowing("web"), &allowing("memory"), BOT] {
             assert_never_done(bed, &manifest(&provider, "plain", bot), "must take tools").await;
         }
     });
