@@ -15,7 +15,7 @@ use clap::Parser;
 use crate::check::{PLANTED, cargo};
 
 /// Number of slots for each core. `.config/nextest.toml` says how many slots a test takes.
-const SLOTS_PER_CORE: usize = 6;
+const SLOTS_PER_CORE: usize = 5;
 
 /// Arguments of `cargo xtask test`.
 #[derive(Parser)]
