@@ -9,6 +9,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     process::Command,
+    sync::atomic::Ordering,
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -189,13 +190,15 @@ impl Day<'_, '_> {
             self.desk.count("failures of the leader's machine", machine.leads.into());
         }
         self.desk.say(&format!("{title} begins; the nodes have {counts:?} bots"));
-        let outcome = match mishap {
+        self.desk.mishap_marks.fetch_add(1, Ordering::Relaxed);
+        let outcome = guarded(|| match mishap {
             Mishap::Fault(fault) => self.run.strike(fault, Some(node), rng),
             Mishap::Sickness(case) => {
                 *self.sicknesses.entry(case).or_default() += 1;
                 sick::afflict(self.run, case, node).map(|times| self.desk.say(&times))
             }
-        };
+        });
+        self.desk.mishap_marks.fetch_add(1, Ordering::Relaxed);
         self.desk.check(&title, outcome);
         self.run.settle();
         let overdue = self.run.world.record().messages.iter().filter(|it| it.is_overdue).count();

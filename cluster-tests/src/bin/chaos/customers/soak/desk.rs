@@ -37,6 +37,8 @@ pub struct Desk {
     pub version: AtomicU64,
     /// The time from which on all commands fail, so that a broken cluster cannot prolong a run.
     pub deadline: OnceLock<Instant>,
+    /// Rises when a mishap begins and when it ends, so it is odd during a mishap.
+    pub mishap_marks: AtomicU64,
     operator: Operator,
     pub world: Arc<World>,
     finished: Mutex<Vec<Job>>,
@@ -87,6 +89,7 @@ impl Desk {
             shared: run.cluster.shared(),
             version: AtomicU64::new(0),
             deadline: OnceLock::new(),
+            mishap_marks: AtomicU64::new(0),
             operator: run.cluster.operator(),
             world: run.world.clone(),
             finished: Mutex::default(),
