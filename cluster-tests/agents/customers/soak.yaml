@@ -22,7 +22,8 @@ fleets:
         runtime: exec
         env: { ROUND: "0" }
         secret_env: { KEY: key }
-        command: [/bin/sh, -ec, 'echo "$KEY $ROUND" >~/seen; exec sleep infinity']
+        # An exit on a sick disk would fail the trial of the change.
+        command: [/bin/sh, -c, 'until echo "$KEY $ROUND" >~/seen; do sleep 1; done; exec sleep infinity']
       guest-0:
         runtime: exec
         command: [/bin/sleep, infinity]
