@@ -141,3 +141,22 @@ fn an_interrupted_message_runs_again_only_by_choice() {
         fs::remove_file(&runs).and(fs::remove_file(&go)).unwrap();
     }
 }
+
+/// The caller uses the agent's own node, so no fence and no broken link between nodes ends the call.
+#[test]
+fn an_open_message_fails_when_its_agent_ends_with_the_lease() {
+    let cluster = Cluster::formed(2, "default");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&CREATE);
+    cluster.point_at(&[cluster.wait_ready_anywhere("f/a", 30)]);
+    let began = cluster.shared().join("began");
+    let script = format!("touch {began:?}; sleep 1000");
+    let operator = cluster.operator();
+    let send = move || operator.run(&["agent", "send", "f/a", "--repeats=never", &script], "");
+    let sender = thread::spawn(send);
+    until(30, "the command", || began.exists().then_some(()));
+    cluster.part(1, 2);
+    until(30, "the end of the call", || sender.is_finished().then_some(()));
+    let sent = sender.join().unwrap();
+    assert!(sent.code == 5 && sent.err.contains("REPLY_LOST"), "{sent:?}");
+}

@@ -12,7 +12,6 @@ use fleet_proto::{
 };
 use fleet_types::AgentId;
 use futures::{StreamExt, stream};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, tcp::OwnedReadHalf},
@@ -25,7 +24,7 @@ use super::{
     held_response::{FromAgent, ToAgent, hold},
     public, refused,
 };
-use crate::{agent::probe::no_connection, host::Host, node::rest::Visit};
+use crate::{agent::probe::connect, host::Host, node::rest::Visit};
 
 /// Most bytes in one message.
 const PART_BYTES: usize = 64 * 1024;
@@ -33,13 +32,6 @@ const PART_BYTES: usize = 64 * 1024;
 /// Time for which a request from outside waits until its agent has woken. The entry for webhooks
 /// then asks again, and can so tell a slow wake from a lost node.
 const PUBLIC_WAKE_WAIT: Duration = Duration::from_secs(2);
-
-/// Probes a quiet connection to an agent. An agent that ends with its lease can send no more
-/// packets, so nothing else tells the caller to try again. A frozen agent's kernel still answers.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(3))
-    .with_interval(Duration::from_secs(1))
-    .with_retries(3);
 
 /// Writes what the caller sends, until the caller closes its side or the agent does not read any
 /// more.
@@ -168,13 +160,12 @@ impl Host {
             let why = format!("{value} is too large: agent {id} has {} ports", block.size);
             return Err(invalid_field("PORT_INVALID", "start.port_offset", &value, why));
         };
-        let agent = TcpStream::connect(("127.0.0.1", port)).await;
+        let agent = connect("127.0.0.1", port).await;
         // Some agents open their further ports a while after they are ready.
-        let agent = agent.map_err(|error| self.away(id, &no_connection(port, &error)))?;
+        let agent = agent.map_err(|why| self.away(id, &why))?;
         let (definition, variables) = self.definition(&target)?;
         // Small messages must not wait for more bytes.
         let _ = agent.set_nodelay(true);
-        let _ = SockRef::from(&agent).set_tcp_keepalive(&KEEPALIVE);
         let is_first = offset == Some(0) && start.public_path.is_empty();
         let has_page = is_first && !definition.page.is_empty();
         let page = if has_page {

@@ -17,7 +17,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::agent::probe::no_connection;
+use crate::agent::probe::connect;
 
 /// Size of the buffer between the HTTP client and the socket, in bytes.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -55,8 +55,7 @@ impl Connection {
         let uri: Uri = url.parse().map_err(|error| format!("the URL is not valid: {error}"))?;
         let host: &str = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port: u16 = uri.port_u16().unwrap_or(80);
-        let stream: TcpStream =
-            TcpStream::connect((host, port)).await.map_err(|error| no_connection(port, &error))?;
+        let stream: TcpStream = connect(host, port).await?;
         Ok(Self { stream, headers: header_map(headers)?, uri })
     }
 

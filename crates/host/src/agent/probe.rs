@@ -9,6 +9,7 @@ use fleet_definition::{
 use fleet_types::{PortBlock, limits};
 use futures::{SinkExt, StreamExt};
 use serde_json::Value;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_tungstenite::{
     MaybeTlsStream, WebSocketStream, connect_async_with_config,
@@ -22,6 +23,13 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Longest WebSocket message that a probe accepts, in bytes. The daemon holds it in its own memory,
 /// to which the agent's limits do not apply.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Probes a quiet connection to an agent. An agent that ends with its lease can send no more
+/// packets, so nothing else tells the caller to try again. A frozen agent's kernel still answers.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(3))
+    .with_interval(Duration::from_secs(1))
+    .with_retries(3);
 
 /// Probes an agent once.
 ///
@@ -42,7 +50,7 @@ pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String
     let probing = async {
         match probe.kind {
             ProbeKind::None => Ok(Value::Null),
-            ProbeKind::Tcp => connect(port).await.map(|_| Value::Null),
+            ProbeKind::Tcp => connect("127.0.0.1", port).await.map(|_| Value::Null),
             // These futures take some KiB. The boxes free them between two probes.
             ProbeKind::Http => Box::pin(http(port, probe)).await,
             ProbeKind::WebSocket => Box::pin(websocket(probe)).await,
@@ -56,15 +64,22 @@ pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String
 }
 
 /// Explains a failed connection. A starting agent does not listen yet, which is no network error.
-pub(crate) fn no_connection(port: u16, error: &io::Error) -> String {
+fn no_connection(port: u16, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => format!("nothing listens on port {port}"),
         _ => format!("port {port}: {error}"),
     }
 }
 
-async fn connect(port: u16) -> Result<TcpStream, String> {
-    TcpStream::connect(("127.0.0.1", port)).await.map_err(|error| no_connection(port, &error))
+fn keep_alive(stream: &TcpStream) {
+    // This fails only on a broken connection, which the next read reports.
+    let _ = SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE);
+}
+
+/// Opens a connection to an agent, which breaks also if the agent ends in silence.
+pub(crate) async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
+    let stream = TcpStream::connect((host, port)).await;
+    stream.inspect(keep_alive).map_err(|error| no_connection(port, &error))
 }
 
 async fn http(port: u16, probe: &Probe) -> Result<Value, String> {
@@ -120,6 +135,7 @@ pub(crate) async fn open(
         tungstenite::Error::Io(error) => no_connection(port_of(url), &error),
         error => format!("websocket: {error}"),
     })?;
+    keep_alive(socket.get_ref().get_ref());
     let mut last = Value::Null;
     for step in steps {
         match step {
