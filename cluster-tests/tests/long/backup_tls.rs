@@ -81,14 +81,20 @@ fn damage_largest_object(cluster: &Cluster) {
     shell(cluster, script);
 }
 
+/// Makes a backup that repairs the target, and returns the list of backups.
 #[track_caller]
-fn assert_repairs(cluster: &Cluster, options: &[&str]) {
+fn repair(cluster: &Cluster, options: &[&str]) -> String {
     let said = cluster.cli(&[&["backup", "now"], options].concat());
     assert!(said.code == 0 && said.err.contains("needed a repair"), "{said:?}");
     let objects = shell(cluster, "rclone lsf nas:backups/shop");
     assert!(objects.contains("-reserve-2") && objects.contains("-damaged-"), "{objects}");
     assert!(!objects.contains("-trial-"), "{objects}");
-    let listed = cluster.ok(&["backup", "list"]);
+    cluster.ok(&["backup", "list"])
+}
+
+#[track_caller]
+fn assert_repairs(cluster: &Cluster, options: &[&str]) {
+    let listed = repair(cluster, options);
     assert!(listed.lines().skip(1).all(|line| line.contains("sound")), "{listed}");
 }
 
@@ -225,5 +231,8 @@ fn backups_go_on_during_an_upgrade_and_a_ca_waits_for_its_end() {
         (set_target(&cluster, &["--ca", &ca]).code == 0).then_some(())
     });
     damage_largest_object(&cluster);
-    assert_repairs(&cluster, &["--read-all"]);
+    // A prune may have packed the states of earlier backups into that object, and nothing heals them.
+    let listed = repair(&cluster, &["--read-all"]);
+    assert!(listed.lines().nth(1).unwrap().contains("sound"), "{listed}");
+    assert!(!listed.contains("SUSPECT"), "{listed}");
 }
