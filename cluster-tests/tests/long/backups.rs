@@ -126,8 +126,17 @@ fn sftp_needs_the_right_keys_and_outlasts_the_leader() {
         let keys = ["--ssh-key", &key, "--ssh-known-hosts", &hosts, "--password-file", &password];
         cluster.cli(&[&["backup", "to", &location], &keys[..]].concat())
     };
-    assert_fails(&set("stranger", "known_hosts"), "Permission denied");
-    assert_fails(&set("key", "other_hosts"), "HOST IDENTIFICATION HAS CHANGED");
+    for (key, hosts, cause) in [
+        ("stranger", "known_hosts", "Permission denied"),
+        ("key", "other_hosts", "HOST IDENTIFICATION HAS CHANGED"),
+    ] {
+        // On a busy machine, restic may exit before it has passed on the words of ssh.
+        until(60, cause, || {
+            let said = set(key, hosts);
+            assert_fails(&said, "BACKUP_TARGET_FAILED");
+            said.err.contains(cause).then_some(())
+        });
+    }
     let said = set("key", "known_hosts");
     assert!(said.code == 0 && said.out.is_empty(), "{said:?}");
     // The credentials stay.
