@@ -142,7 +142,7 @@ fn an_interrupted_message_runs_again_only_by_choice() {
     }
 }
 
-/// The caller uses the agent's own node, so no fence and no broken link between nodes ends the call.
+/// The caller uses the agent's own node, so neither a fence nor a broken link ends the call.
 #[test]
 fn an_open_message_fails_when_its_agent_ends_with_the_lease() {
     let cluster = Cluster::formed(2, "default");

@@ -231,7 +231,7 @@ fn backups_go_on_during_an_upgrade_and_a_ca_waits_for_its_end() {
         (set_target(&cluster, &["--ca", &ca]).code == 0).then_some(())
     });
     damage_largest_object(&cluster);
-    // A prune may have packed the states of earlier backups into that object, and nothing heals them.
+    // A prune may have packed earlier states into that object, and nothing heals them.
     let listed = repair(&cluster, &["--read-all"]);
     assert!(listed.lines().nth(1).unwrap().contains("sound"), "{listed}");
     assert!(!listed.contains("SUSPECT"), "{listed}");
