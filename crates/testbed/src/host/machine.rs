@@ -94,6 +94,10 @@ impl MachineService for ScriptedHost {
             let ports = [request.api_address, request.peer_address, request.lease_address];
             response.blocked = ports.map(unanswered).into();
         } else if other.loses_large_frames || self.sickness().loses_large_frames {
+            if other.loses_large_frames {
+                // A real witness waits for two echoes that never return.
+                tokio::time::sleep(std::time::Duration::from_millis(2_500)).await;
+            }
             response.set_echoed(Echoed::OnlyInSmallPackets);
         } else {
             response.set_echoed(Echoed::Returned);

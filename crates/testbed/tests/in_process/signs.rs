@@ -37,6 +37,17 @@ fn a_blocked_node_shows_all_ports_and_holds_its_answers_before_their_timeout() {
 }
 
 #[test]
+fn a_sick_leader_holds_its_answers_before_it_has_a_reason_to_hand_over() {
+    run(async |bed| {
+        add_workers(bed).await;
+        await_signs(bed, 1, is_reached).await;
+        bed.node(1).set_sickness(Sickness { loses_large_frames: true, ..Sickness::default() });
+        within(9, "the hold", async || bed.node(1).holds_answers().then_some(())).await;
+        assert!(is_reached(&bed.node(1).signs_of(bed.node(1))), "the failure was known first");
+    });
+}
+
+#[test]
 fn a_leader_that_loses_large_frames_blames_no_other_node() {
     run(async |bed| {
         add_workers(bed).await;

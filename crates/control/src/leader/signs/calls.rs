@@ -2,14 +2,17 @@
 //!
 //! One witness is enough while its calls work. Otherwise further witnesses try, because the fault
 //! may be the first witness's own.
+//!
+//! A node holds its answers as soon as a call is slow. The verdict would come too late, because a
+//! sick leader hands over at once, and the next leader needs seconds for a verdict of its own.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use fleet_core::{NodeAddress, scheduler::healing::Call};
 use fleet_proto::host::{Echoed, TryNodeRequest, TryNodeResponse};
 use fleet_types::NodeId;
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, Leader};
 
@@ -18,6 +21,8 @@ use super::{Client, Leader};
 const PAUSE: Duration = Duration::from_secs(3);
 /// Time for which the first witness tries alone.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// Pause between two holds without a verdict, so that a node whose calls are always slow answers.
+const EARLY_HOLD_PAUSE: Duration = Duration::from_secs(30);
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
 const WITNESSES_MAX: usize = 3;
 
@@ -79,12 +84,24 @@ async fn round(leader: &Leader, node: NodeId, address: &NodeAddress) -> BTreeMap
 }
 
 pub(super) async fn run(leader: &Leader, node: NodeId, address: &NodeAddress) {
+    let mut is_doubted: bool = false;
+    let mut next_early_hold: Instant = Instant::now();
     loop {
-        let calls = round(leader, node, address).await;
+        let mut pending = pin!(round(leader, node, address));
+        let calls = if let Ok(calls) = timeout(HEAD_START, &mut pending).await {
+            calls
+        } else {
+            if Instant::now() >= next_early_hold && leader.leases.is_renewed(node) {
+                next_early_hold = Instant::now() + EARLY_HOLD_PAUSE;
+                leader.leases.reports.set_doubted(node, true);
+            }
+            pending.await
+        };
         if !calls.is_empty() {
             let have_failed = calls.values().all(|call| *call != Call::Works);
-            leader.leases.reports.set_doubted(node, have_failed && leader.leases.is_renewed(node));
+            is_doubted = have_failed && leader.leases.is_renewed(node);
         }
+        leader.leases.reports.set_doubted(node, is_doubted);
         leader.note_probe(node, |signs| signs.calls = calls);
         sleep(leader.links.probes.pause(PAUSE)).await;
     }
