@@ -79,6 +79,8 @@ pub struct Message {
     pub answers: Vec<Duration>,
     /// Number of times that the model has answered the message.
     pub turns: usize,
+    /// True if a turn has run again with the same persona. An edit interrupts a turn of nanobot.
+    pub is_repeated_without_edit: bool,
     /// The edition of the persona in the prompt of the last turn.
     pub edition: Option<u64>,
     /// True if the turn ran again although only the send of its answer had failed.
@@ -133,6 +135,7 @@ impl Record {
             is_given_up: false,
             answers: Vec::new(),
             turns: 0,
+            is_repeated_without_edit: false,
             edition: None,
             is_rerun: false,
             is_overdue: false,
@@ -175,6 +178,7 @@ impl Record {
     pub fn count_turns(&mut self, reply: &str, edition: Option<u64>) {
         for number in numbers(reply, 'A') {
             if let Some(message) = self.messages.get_mut(number) {
+                message.is_repeated_without_edit |= message.turns > 0 && message.edition == edition;
                 message.turns += 1;
                 message.edition = edition;
             }
@@ -195,5 +199,23 @@ impl Record {
             .iter_mut()
             .take(count)
             .filter(move |it| !it.is_given_up && !it.is_overdue && !is_done(it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_persona_explains_a_second_turn() {
+        let cases = [(None, None, true), (Some(1), Some(1), true), (Some(1), Some(2), false)];
+        for (first, second, is_repeated) in cases {
+            let mut record = Record::default();
+            record.send((Channel::Polling, 1), Duration::ZERO);
+            record.count_turns("A0", first);
+            assert!(!record.messages[0].is_repeated_without_edit);
+            record.count_turns("A0", second);
+            assert_eq!(record.messages[0].is_repeated_without_edit, is_repeated);
+        }
     }
 }

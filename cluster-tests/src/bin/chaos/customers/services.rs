@@ -41,7 +41,7 @@ impl Run<'_> {
         }
         for number in due.into_values() {
             let message = &mut self.world.record().messages[number];
-            message.is_rerun = message.turns > 1;
+            message.is_rerun = message.is_repeated_without_edit;
         }
         turns.and(departure)
     }
