@@ -65,6 +65,7 @@ fn an_owner_brings_a_token_and_a_wrong_edit_does_no_harm() -> Result<()> {
 
     let failed = as_owner(&bots, &format!("{NEW_TOKEN} --persona=Seven"), "1000:polling1");
     assert!(failed.code == 1 && !failed.err.contains("polling1"));
+    assert!(failed.err.contains("repeat the command"));
     bots.ask(&[0])?;
     assert_persona(&bots, "Eight");
     assert_eq!(as_owner(&bots, "agent edit-bot cafe/bot --persona=Seven", "").code, 0);

@@ -120,7 +120,11 @@ async fn follow(client: &Client, name: &str, number: u64, seconds: u64) -> Resul
             _ if form.change_number != number => bail!("somebody has edited the bot again"),
             State::Running => Ok(Err("the bot is trying the edit".to_owned())),
             State::Done | State::Unspecified => Ok(Ok(form)),
-            _ => bail!("the edit has failed: {}; correct it, or use --undo", form.change_message),
+            _ => bail!(
+                "the edit has failed: {}; correct a wrong value, or use --undo. If a node or a \
+                 chat service has failed, repeat the command when it works again",
+                form.change_message
+            ),
         }
     };
     wait_for(seconds, "the edit is not in force", look).await
