@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster_tests::{Cluster, host_of, unread_pipe, until};
+use cluster_tests::{CALM, Cluster, host_of, unread_pipe, until};
 
 /// Restarts the daemons of three nodes with the standard error that `log` creates. Then an agent
 /// must survive the loss of two nodes, one after the other, although the leader tries to log each
@@ -144,7 +144,7 @@ fn problem(cluster: &Cluster, reason: &str) -> Option<String> {
 
 #[test]
 fn a_copied_machine_is_refused_and_named() {
-    let mut cluster = Cluster::formed(4, "fast");
+    let mut cluster = Cluster::formed(4, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     for number in 1..=4 {
         let name = format!("f/a{number}");
@@ -160,6 +160,13 @@ fn a_copied_machine_is_refused_and_named() {
     assert!(copied.expect("cp").success());
     cluster.start(4);
     cluster.wait_ready(&agent, 1, 10);
+    // The leader refuses the copy only while the original renews its lease.
+    let restarted = Instant::now();
+    until(20, "a renewal by the new daemon", || {
+        let since_restart = restarted.elapsed();
+        let node = cluster.nodes()?.into_iter().find(|it| it.display_name == "n4")?;
+        (Duration::try_from(node.lease_age?).ok()? < since_restart).then_some(())
+    });
     cluster.start(5);
     let named = until(20, "a problem", || problem(&cluster, "NODE_COPIED"));
     for part in ["(n4)", "10.87.0.4", "10.87.0.5"] {
