@@ -45,13 +45,13 @@ fn a_folder_and_an_archive_become_agents() {
         ("volume/_data/claw.json", config),
         ("volume/_data/claw.json.bak", "{}"),
         ("volume/_data/.env", "A=1"),
-        ("volume/_data/work-x/notes", "of x"),
-        ("second/notes", "remembered"),
+        ("volume/_data/work-x/memo", "of x"),
+        ("second/memo", "remembered"),
     ] {
         fs::create_dir_all(shared.join(path).parent().unwrap()).unwrap();
         fs::write(shared.join(path), content).unwrap();
     }
-    symlink("/home/node/.claw/work/notes", shared.join("volume/_data/link")).unwrap();
+    symlink("/home/node/.claw/work/memo", shared.join("volume/_data/link")).unwrap();
     let path = |name: &str| shared.join(name).display().to_string();
     let folder = format!("/home/node/.claw/work={}", path("second"));
     let import = |agent: &str, source: &str, more: &[&str]| {
