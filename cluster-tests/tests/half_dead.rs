@@ -160,13 +160,6 @@ fn a_copied_machine_is_refused_and_named() {
     assert!(copied.expect("cp").success());
     cluster.start(4);
     cluster.wait_ready(&agent, 1, 10);
-    // The leader refuses the copy only while the original renews its lease.
-    let restarted = Instant::now();
-    until(20, "a renewal by the new daemon", || {
-        let since_restart = restarted.elapsed();
-        let node = cluster.nodes()?.into_iter().find(|it| it.display_name == "n4")?;
-        (Duration::try_from(node.lease_age?).ok()? < since_restart).then_some(())
-    });
     cluster.start(5);
     let named = until(20, "a problem", || problem(&cluster, "NODE_COPIED"));
     for part in ["(n4)", "10.87.0.4", "10.87.0.5"] {

@@ -187,11 +187,10 @@ impl Service {
         proposer.submit(set).await.map(drop)
     }
 
-    /// Refuses a machine while another machine renews the lease of the same node.
+    /// Refuses a machine while another machine may hold the lease of the same node.
     fn check_machine(&self, raft: &Node, node: NodeId, machine: &Machine) -> Result<(), Status> {
-        let is_renewed = self.leases.is_renewed(node);
         let checked = raft.read(|state| match state.nodes().get(&node) {
-            Some(node) => self.leases.machines.check(node, machine, is_renewed),
+            Some(node) => self.leases.machines.check(node, machine, self.leases.lease_state(node)),
             // An unknown node is refused later, by `check_register`.
             None => Ok(()),
         });

@@ -35,8 +35,12 @@ impl Machine {
     /// Returns whether both may be the same machine. A copy of a suspended virtual machine has the
     /// same boot id, so the addresses count, too.
     fn may_be(&self, other: &Self) -> bool {
-        let addresses = self.address.zip(other.address);
-        self.boot == other.boot && addresses.is_none_or(|(one, other)| one == other)
+        self.boot == other.boot && !self.is_apart_from(other)
+    }
+
+    /// Returns whether both are known to call from different addresses.
+    fn is_apart_from(&self, other: &Self) -> bool {
+        self.address.zip(other.address).is_some_and(|(one, other)| one != other)
     }
 }
 
@@ -47,6 +51,17 @@ impl std::fmt::Display for Machine {
             None => f.write_str("a machine"),
         }
     }
+}
+
+/// What the leader knows of the lease of a node's present epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseState {
+    /// A machine renews the lease.
+    Renewed,
+    /// Nobody renews the lease, but agents may still run under it, as while a daemon restarts.
+    Lasting,
+    /// No strict agent runs under the lease any more.
+    Ended,
 }
 
 /// The reason why a node keeps losing its lease.
@@ -84,8 +99,7 @@ impl Machines {
         act(self.nodes.lock().expect("no holder panics").entry(node).or_default())
     }
 
-    /// Checks whether `machine` may begin a new epoch of `node`. `is_renewed` says that a machine
-    /// renews the lease of the present epoch.
+    /// Checks whether `machine` may begin a new epoch of `node`.
     ///
     /// # Errors
     /// Returns the machine that holds the lease, if that is another machine.
@@ -93,16 +107,22 @@ impl Machines {
         &self,
         node: &Node,
         machine: &Machine,
-        is_renewed: bool,
+        lease: LeaseState,
     ) -> Result<(), Machine> {
-        let Some(report) = node.report.as_ref().filter(|_| is_renewed) else { return Ok(()) };
+        let Some(report) = node.report.as_ref() else { return Ok(()) };
         self.with(node.id, |known| {
             // This leader's record is outdated if the node has registered with another leader
             // since.
             let seen = known.holder.clone().filter(|holder| holder.boot == report.boot);
             let holder =
                 seen.unwrap_or_else(|| Machine { boot: report.boot.clone(), address: None });
-            if holder.may_be(machine) {
+            let is_refused = match lease {
+                LeaseState::Renewed => !holder.may_be(machine),
+                // One difference alone stems from a reboot or from `set-address`.
+                LeaseState::Lasting => holder.boot != machine.boot && holder.is_apart_from(machine),
+                LeaseState::Ended => false,
+            };
+            if !is_refused {
                 return Ok(());
             }
             let copied = Instability::Copied { holder: holder.clone(), refused: machine.clone() };
@@ -146,6 +166,7 @@ impl Machines {
 
 #[cfg(test)]
 mod tests {
+    use super::LeaseState::{Ended, Renewed};
     use super::*;
     use crate::test_records::registered_node;
 
@@ -158,14 +179,14 @@ mod tests {
         let (machines, node) = (Machines::default(), registered_node());
         let own = node.report.as_ref().expect("a report").boot.clone();
         let (first, second) = (machine(&own, "10.0.0.3"), machine("other", "10.0.0.4"));
-        assert_eq!(machines.check(&node, &second, false), Ok(()), "the first may be gone");
+        assert_eq!(machines.check(&node, &second, Ended), Ok(()), "the first may be gone");
         let unknown = machine(&own, "");
-        assert_eq!(machines.check(&node, &second, true), Err(unknown), "a new leader");
+        assert_eq!(machines.check(&node, &second, Renewed), Err(unknown), "a new leader");
         machines.registered(node.id, first.clone(), true);
-        assert_eq!(machines.check(&node, &first, true), Ok(()));
-        assert_eq!(machines.check(&node, &second, true), Err(first.clone()));
+        assert_eq!(machines.check(&node, &first, Renewed), Ok(()));
+        assert_eq!(machines.check(&node, &second, Renewed), Err(first.clone()));
         let thawed = machine(&own, "10.0.0.5");
-        assert_eq!(machines.check(&node, &thawed, true), Err(first.clone()));
+        assert_eq!(machines.check(&node, &thawed, Renewed), Err(first.clone()));
         let copied = Instability::Copied { holder: first, refused: thawed };
         assert_eq!(machines.unstable(), BTreeMap::from([(node.id, copied)]));
         assert_eq!(machines.unstable_at(raw_ms() + REMEMBERED_MS), BTreeMap::new());

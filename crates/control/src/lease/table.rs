@@ -14,7 +14,7 @@ use fleet_mutants::{Mutant, planted};
 use fleet_runtime::clock::{self, raw_ms};
 use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId, Revision, Timestamp, limits};
 
-use super::machines::Machines;
+use super::machines::{LeaseState, Machines};
 use super::revocations::{Revocations, Stage};
 
 /// A refused node that has not retried for this long, in milliseconds, has given up. Nodes retry
@@ -311,6 +311,22 @@ impl Leases {
         })
     }
 
+    /// Returns whether a node's lease is renewed, may still last, or has ended.
+    pub(crate) fn lease_state(&self, node: &Node) -> LeaseState {
+        if self.is_renewed(node.id) {
+            return LeaseState::Renewed;
+        }
+        let is_within_lease = self.with(|table| {
+            table.term.is_some_and(|term| {
+                let waited_ms = term.waited_ms(&table.heard_ms, node.id, raw_ms());
+                waited_ms < timing_of(node, &term.timing).fence_after_ms()
+            })
+        });
+        // An operator who confirms the death of a node fences it before the end of its lease.
+        let may_last = is_within_lease && node.status == NodeStatus::Active;
+        if may_last { LeaseState::Lasting } else { LeaseState::Ended }
+    }
+
     /// Returns the registered nodes that have been silent for half of their fencing time and may be
     /// lost.
     pub fn suspected_lost(&self, state: &State, timing: &LeaseTiming) -> Vec<NodeId> {
@@ -421,9 +437,11 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
+    use fleet_core::Hold;
     use fleet_types::LeaseProfile;
 
     use super::*;
+    use crate::lease::machines::Machine;
     use crate::test_records::{NODE, state};
 
     /// Leases of a leader that fences a node at once if it has not heard the node.
@@ -459,6 +477,32 @@ mod tests {
         assert_eq!(overdue(&leases, &state), 1);
         let epoch = state.nodes()[&NODE].epoch;
         assert!(!leases.grant(NODE, epoch, raw_ms(), false), "the leader is fencing the node");
+    }
+
+    #[test]
+    fn another_machine_waits_until_the_lease_of_a_silent_node_has_ended() {
+        let mut node = state().nodes()[&NODE].clone();
+        let boot = node.report.as_ref().unwrap().boot.clone();
+        let original = Machine { boot, address: "10.0.0.3".parse().ok() };
+        let copy = Machine { boot: "other".into(), address: "10.0.0.4".parse().ok() };
+        let rebooted = Machine { address: original.address, ..copy.clone() };
+        let moved = Machine { address: copy.address, ..original.clone() };
+        let admits = |node: &Node, machine: &Machine, silent_ms: u64| {
+            let leases = leases();
+            leases.machines.registered(NODE, original.clone(), true);
+            assert!(leases.grant(NODE, node.epoch, raw_ms() - silent_ms, false));
+            leases.machines.check(node, machine, leases.lease_state(node)).is_ok()
+        };
+
+        assert!(!admits(&node, &copy, 3_500), "the lease lasts for 6 s");
+        assert!(admits(&node, &rebooted, 3_500));
+        assert!(admits(&node, &moved, 3_500));
+        assert!(admits(&node, &copy, 10_000));
+
+        node.hold = Some(Hold { lease_ms: 600_000, ending: false, since: node.revision });
+        assert!(!admits(&node, &copy, 10_000), "a hold extends the lease");
+        node.status = NodeStatus::Fenced;
+        assert!(admits(&node, &copy, 10_000));
     }
 
     #[test]
