@@ -192,6 +192,53 @@ fn the_next_backup_stores_a_lost_object_again() {
     }
 }
 
+/// Deletes the snapshots of the states, or else those of the HOMEs, of all backups.
+fn lose_snapshots(shop: &Shop, of_states: bool) {
+    let backups = ids(&shop.cluster);
+    for snapshot in files(&shop.folder.join("snapshots")) {
+        let name = snapshot.file_name().unwrap().to_str().unwrap();
+        if backups.iter().any(|id| name.starts_with(id)) == of_states {
+            fs::remove_file(snapshot).unwrap();
+        }
+    }
+}
+
+#[test]
+fn status_names_a_loss_that_the_list_has_seen() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    shop.keep(1);
+    lose_snapshots(&shop, false);
+    assert_eq!(shop.marks(), ["DAMAGED"]);
+    shop.assert_status(6, "BACKUP_DAMAGED");
+    shop.assert_status(6, "restore proved: not yet");
+    assert_fails(&shop.cluster.cli(&["backup", "delete", "--damaged"]), "no sound backup");
+
+    shop.cluster.ok(&["backup", "now"]);
+    assert_eq!(shop.marks(), ["sound"]);
+    shop.assert_status(0, "a snapshot of HOMEs is lost");
+
+    lose_snapshots(&shop, true);
+    assert!(shop.marks().is_empty());
+    shop.assert_status(6, "the latest backup is lost for good");
+}
+
+#[test]
+fn an_emptied_target_needs_a_new_proof() {
+    let disk = Disk::new("8m");
+    let mut shop = Shop::new(&disk);
+    let proof =
+        |shop: &Shop| shop.cluster.json(&["backup", "status"])["status"]["proveTime"].clone();
+    shop.keep(1);
+    let first = proof(&shop);
+    fs::remove_dir_all(&shop.folder).unwrap();
+    fs::create_dir(&shop.folder).unwrap();
+    shop.keep(1);
+    let second = proof(&shop);
+    assert!(first.is_string() && second.is_string(), "{first}, {second}");
+    assert_ne!(first, second);
+}
+
 #[test]
 fn slow_a_vanished_backup_is_named_and_a_deleted_backup_is_not() {
     let disk = Disk::new("8m");

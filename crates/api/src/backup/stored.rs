@@ -7,12 +7,14 @@ use fleet_control::{
         catalog::Entry,
         repository::{self, Listing, Restic, ResticError, Stored, short_id},
         retention::indispensable,
+        upkeep::with_listed_losses,
     },
     leader::backups::UpNode,
 };
 use fleet_core::{
-    Agent, Rejection, State,
-    model::{BackupChecks, Backups},
+    Agent, Operation, Rejection, State,
+    commands::NoteBackupRun,
+    model::{BackupChecks, BackupRun, Backups},
     scheduler::pending::waits_for_home,
 };
 use fleet_proto::{
@@ -26,6 +28,7 @@ use fleet_proto::{
     },
 };
 use fleet_restic::in_background;
+use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp, limits::BACKUPS_KEPT_MAX};
 use tonic::{Code, Status};
 
@@ -56,8 +59,32 @@ impl Api {
         self.read(|state| state.backups().cloned().unwrap_or_default()).await
     }
 
+    /// Lists the snapshots, and records the losses that they show, so that `status` need not wait
+    /// for the next backup to name them.
+    async fn listing(&self, repository: &Repository) -> Result<Listing, Status> {
+        let before: Backups = self.backup_record().await?;
+        let listing: Listing = with_restic(repository, list).await?;
+        let record: Backups = self.backup_record().await?;
+        // An attempt deletes snapshots one by one, and checks the target itself.
+        let met_attempt: bool = record.revision != before.revision || record.is_due(clock::now());
+        if !met_attempt
+            && record.target.location == repository.location
+            && let Some(checks) = with_listed_losses(&record, &self.identity.cluster, &listing)
+            && let Some(last) = record.last
+        {
+            tracing::warn!(damage = checks.damage, "the target of the backups is damaged");
+            let run: BackupRun = BackupRun { checks: Some(Box::new(checks)), ..last };
+            let note: Operation = Operation::NoteBackupRun(NoteBackupRun { run });
+            // The caller may need the listing for a restore, also if the note fails.
+            if let Err(status) = self.proposer.submit(note).await {
+                tracing::warn!(why = status.message(), "could not record the damage");
+            }
+        }
+        Ok(listing)
+    }
+
     pub(super) async fn list_stored(&self) -> Result<ListBackupsResponse, Status> {
-        let listing: Listing = with_restic(&self.repository().await?, list).await?;
+        let listing: Listing = self.listing(&self.repository().await?).await?;
         let checks: BackupChecks = self.backup_record().await?.checks;
         let mut backups: Vec<Stored> = listing.backups();
         backups.sort_by_key(|backup| Reverse(backup.time));
@@ -96,7 +123,7 @@ impl Api {
                 why,
             ));
         }
-        let listing: Listing = with_restic(&self.repository().await?, list).await?;
+        let listing: Listing = self.listing(&self.repository().await?).await?;
         let own: Vec<Stored> = listing.backups_of(&self.identity.cluster);
         let needed: Vec<&Stored> = indispensable(&own, &self.backup_record().await?.checks.damaged);
         let check = |id: &String| -> Result<String, Status> {
@@ -123,7 +150,7 @@ impl Api {
         id: &str,
         agent: &AgentId,
     ) -> Result<(String, Entry), Status> {
-        let listing = with_restic(repository, list).await?;
+        let listing = self.listing(repository).await?;
         let backup = match id {
             "" => listing
                 .lineage(&self.identity.cluster, &self.backup_record().await?)

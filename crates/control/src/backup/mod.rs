@@ -18,7 +18,7 @@
 pub mod catalog;
 pub mod repository;
 pub mod retention;
-pub(crate) mod upkeep;
+pub mod upkeep;
 
 use std::{
     fs::File,

@@ -53,6 +53,49 @@ fn note_reading(checks: &mut BackupChecks, reading: Reading, began: Timestamp) -
     checks.shares_read == checks.shares
 }
 
+/// Withdraws the proof of a restore after a loss, because the proof was of data that is gone.
+///
+/// The present round goes on, so that repeated losses do not keep the later shares unread. Its end
+/// proves nothing.
+fn withdraw_proof(checks: &mut BackupChecks) {
+    checks.proved = Timestamp(0);
+    checks.round_began = Timestamp(0);
+}
+
+/// Returns whether the latest checked backup has vanished. `backups` has the latest first.
+fn lacks_latest(record: &Backups, backups: &[Stored]) -> bool {
+    // An operator may delete that backup if it is damaged.
+    backups.first().map_or(0, |it| it.serial) < record.checks.serial
+        && record.checks.damaged.is_empty()
+        && record.unwanted.is_empty()
+}
+
+/// Returns the results of the checks with the losses that a listing between two attempts shows;
+/// none if the listing shows no new loss.
+pub fn with_listed_losses(
+    record: &Backups,
+    cluster: &ClusterId,
+    listing: &Listing,
+) -> Option<BackupChecks> {
+    let backups: Vec<Stored> = listing.backups_of(cluster);
+    let mut checks: BackupChecks = record.checks.clone();
+    let is_known = |backup: &Stored| -> bool { backup.is_among(&record.checks.damaged) };
+    if lacks_latest(record, &backups) {
+        checks.damage = "the latest backup is lost for good".into();
+        // No backup counts as sound until a check has said what else is lost.
+        checks.serial = 0;
+    } else if backups.iter().any(|it| !is_known(it) && !listing.has_parts(it)) {
+        checks.damage = "a snapshot of HOMEs is lost".into();
+        let damaged = backups.iter().filter(|it| is_known(it) || !listing.has_parts(it));
+        checks.damaged = damaged.map(|it| short_id(&it.snapshot)).collect();
+    } else {
+        return None;
+    }
+    checks.repaired = clock::now();
+    withdraw_proof(&mut checks);
+    Some(checks)
+}
+
 fn describe(findings: &Findings) -> String {
     let Findings { lost, corrupt, .. } = findings;
     match lost.union(corrupt).next() {
@@ -128,18 +171,16 @@ impl Upkeep {
         let listed: BTreeSet<String> = backups.iter().map(|it| it.snapshot.clone()).collect();
         let lost: Vec<String> = self.expected.difference(&listed).map(|id| short_id(id)).collect();
         self.expected = listed;
+        // A new leader knows only the number of the latest backup.
+        let lacks_latest: bool = lacks_latest(&self.record, &backups);
         let checks: &mut BackupChecks = &mut self.record.checks;
-        // A new leader knows only the number of the latest backup. An operator may delete that
-        // backup if it is damaged.
-        let lacks_latest: bool = backups.first().map_or(0, |it| it.serial) < checks.serial
-            && checks.damaged.is_empty()
-            && self.record.unwanted.is_empty();
         checks.damage = match lost.first() {
             Some(first) => format!("backups lost for good: {}, such as {first}", lost.len()),
             None if lacks_latest => "the previous backup is lost for good".into(),
             None => return,
         };
         checks.repaired = clock::now();
+        withdraw_proof(checks);
         tracing::warn!(damage = checks.damage, "the target has lost backups");
     }
 
@@ -170,6 +211,7 @@ impl Upkeep {
         tracing::warn!(damage = checks.damage, "the target of the backups is damaged");
         // No backup counts as sound until a check has said which ones are hurt.
         checks.serial = 0;
+        withdraw_proof(checks);
         checks.corrupt = findings.corrupt.into_iter().collect();
         let repaired = match findings.unconfirmed {
             Some(why) => Err(ResticError::Invalid(why)),
@@ -339,6 +381,20 @@ mod tests {
     fn a_week_of_backups_reads_each_share_once() {
         let week: Vec<_> = (1..=168).map(|it| (Reading::Share(it, 168), it == 168)).collect();
         assert_eq!(hourly(336, SMALL_BYTES + 1), week.repeat(2));
+    }
+
+    #[test]
+    fn a_loss_neither_restarts_the_round_nor_lets_it_count() {
+        let mut record = Backups::default();
+        record.target.interval_s = 3_600;
+        let now = Timestamp(1_000 * HOUR_MS);
+        note_reading(&mut record.checks, Reading::Share(1, 168), now);
+        withdraw_proof(&mut record.checks);
+
+        assert_eq!(next_reading(&record, Some(SMALL_BYTES), now), Reading::All);
+        assert_eq!(next_reading(&record, Some(SMALL_BYTES + 1), now), Reading::Share(2, 168));
+        assert!(note_reading(&mut record.checks, Reading::Share(168, 168), now));
+        assert_eq!(record.checks.round_began, Timestamp(0));
     }
 
     #[test]

@@ -52,9 +52,10 @@ pub async fn delete(
     wait: Wait,
 ) -> Result<()> {
     if damaged {
+        // The list comes first, because the leader may find damage while it lists.
+        let backups: Vec<Backup> = listed(client).await?.backups;
         let status = ask(client).await?.status.unwrap_or_default();
         ids = status.damaged_backup_ids;
-        let backups: Vec<Backup> = listed(client).await?.backups;
         ids.retain(|id| backups.iter().any(|backup| backup.id == *id));
         if ids.is_empty() {
             ensure!(
