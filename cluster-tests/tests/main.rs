@@ -22,6 +22,7 @@ mod cli;
 mod clients;
 mod command_agents;
 mod conversations;
+mod copy_waits;
 mod customers;
 mod descent;
 mod domain;

@@ -26,7 +26,7 @@ SYNC_PATIENCE_S: float = 30
 THINKING_S: float = 0.5
 
 
-def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: float) -> Any:
+def post(host: str, path: str, body: str, headers: dict[str, str], timeout_s: float | None) -> Any:
     """Returns the JSON of a success, False after a refusal, and None after any other failure."""
     connection: http.client.HTTPConnection = http.client.HTTPConnection(host, timeout=timeout_s)
     try:
@@ -53,8 +53,9 @@ def telegram(method: str, **parameters: object) -> Any:
 
 def await_copy() -> None:
     """Waits until another node has the HOME, as docs/reference/messages.md asks."""
-    end: float = time.monotonic() + SYNC_PATIENCE_S
-    while post(NODE, "/home/sync", "", KEY, SYNC_PATIENCE_S) is None and time.monotonic() < end:
+    for _ in range(round(SYNC_PATIENCE_S / RETRY_PAUSE_S)):
+        if post(NODE, "/home/sync", "", KEY, None) is not None:
+            return
         time.sleep(RETRY_PAUSE_S)
 
 

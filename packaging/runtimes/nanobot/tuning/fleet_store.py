@@ -36,7 +36,8 @@ from fleet_patch import find
 # A message that ends its gateway each time must not get the agent parked.
 ATTEMPTS_MAX: int = 5
 KNOWN_MAX: int = 2000
-COPY_TIMEOUT_S: float = 30
+# With their pauses, these attempts outlast a daemon that is away for 30 s.
+COPY_ATTEMPTS: int = 60
 COPY_PAUSE_S: float = 0.5
 WRITE_PAUSE_S: float = 0.5
 DISK_ERRORS: set[int] = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO}
@@ -103,9 +104,9 @@ def request_copy() -> None:
         return
     url: SplitResult = urlsplit(os.environ["FLEET_URL"])
     headers: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
-    end: float = time.monotonic() + COPY_TIMEOUT_S
-    while time.monotonic() < end:
-        node: HTTPConnection = HTTPConnection(url.netloc, timeout=COPY_TIMEOUT_S)
+    for _ in range(COPY_ATTEMPTS):
+        # The call has no timeout, because a node holds it while the leader prepares a fence.
+        node: HTTPConnection = HTTPConnection(url.netloc, timeout=None)
         # The daemon may be restarting.
         with suppress(OSError, HTTPException), closing(node):
             node.request("POST", f"{url.path}/home/sync", headers=headers)

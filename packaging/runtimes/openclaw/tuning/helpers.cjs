@@ -5,14 +5,15 @@ const { Agent, request } = require("node:http");
 const { setTimeout: sleep } = require("node:timers/promises");
 
 const { FLEET_URL, FLEET_KEY, PORT_BASE, PORT_COUNT } = process.env;
-const COPY_WAIT_MS = 30_000;
+// With their pauses, these attempts outlast a daemon that is away for 30 s.
+const COPY_ATTEMPTS = 120;
 const COPY_RETRY_MS = 250;
 // Slack expects an acknowledgement within 3 s.
 const SLACK_WAIT_MS = 2000;
 
 /**
  * Asks the node to copy the HOME, and returns whether the node's answer is final.
- * @param {AbortSignal} signal
+ * @param {AbortSignal | undefined} signal
  * @returns {Promise<boolean>}
  */
 function requestCopy(signal) {
@@ -29,21 +30,30 @@ function requestCopy(signal) {
 }
 
 /**
- * Waits until another node has the HOME, the node gives up, `limitMs` have passed or `stop` aborts.
- * @param {AbortSignal | undefined} stop
- * @param {number} limitMs
+ * Waits until another node has the HOME, the node gives up or stays away, or `signal` aborts.
+ *
+ * A call has no timeout, because a node holds it while the leader prepares a fence.
+ * @param {AbortSignal} [signal]
  * @returns {Promise<void>}
  */
-async function awaitCopy(stop, limitMs = COPY_WAIT_MS) {
+async function awaitCopy(signal) {
   if (!FLEET_URL) return;
-  const timeout = AbortSignal.timeout(limitMs);
-  const signal = stop ? AbortSignal.any([stop, timeout]) : timeout;
-  while (!signal.aborted) {
-    if (await requestCopy(signal)) return;
+  for (let attempt = 0; attempt < COPY_ATTEMPTS; attempt += 1) {
+    if (signal?.aborted || (await requestCopy(signal))) return;
     await sleep(COPY_RETRY_MS, undefined, { signal }).catch(() => {});
   }
+  console.error("the node does not answer; the gateway acknowledges without a copy of the HOME");
+}
+
+/**
+ * Waits for the copy for as long as Slack allows.
+ * @returns {Promise<void>}
+ */
+async function awaitCopyForSlack() {
+  const timeout = AbortSignal.timeout(SLACK_WAIT_MS);
+  await awaitCopy(timeout);
   if (timeout.aborted) {
-    console.error(`no copy of the HOME after ${limitMs} ms; the gateway acknowledges without one`);
+    console.error(`no copy of the HOME after ${SLACK_WAIT_MS} ms; acknowledging without one`);
   }
 }
 
@@ -54,7 +64,7 @@ async function awaitCopy(stop, limitMs = COPY_WAIT_MS) {
  */
 function withAckAfterCopy(event) {
   const ack = async () => {
-    awaitCopy(undefined, SLACK_WAIT_MS)
+    awaitCopyForSlack()
       .then(() => event.ack())
       .catch((error) => console.error(`cannot acknowledge an event of Slack: ${error.message}`));
   };
