@@ -53,7 +53,7 @@ impl std::fmt::Display for Machine {
     }
 }
 
-/// What the leader knows of the lease of a node's present epoch.
+/// The state of the lease of a node's present epoch, as this leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseState {
     /// A machine renews the lease.
