@@ -233,6 +233,7 @@ fn an_emptied_target_needs_a_new_proof() {
     let first = proof(&shop);
     fs::remove_dir_all(&shop.folder).unwrap();
     fs::create_dir(&shop.folder).unwrap();
+    assert_fails(&shop.cluster.cli(&["backup", "now"]), "repeat `fleet-cluster backup to`");
     shop.keep(1);
     let second = proof(&shop);
     assert!(first.is_string() && second.is_string(), "{first}, {second}");

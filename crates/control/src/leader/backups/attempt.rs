@@ -35,6 +35,9 @@ const LEFT_OUT_CHARS_MAX: usize = 400;
 /// The way out if the retention makes too little room.
 const MAKE_ROOM: &str = "if the target lacks room, keep fewer backups with `fleet-cluster backup \
                          to`, or use `fleet-cluster backup delete`";
+/// The way out if the repository is gone. An attempt creates none, because a folder that is not
+/// mounted looks the same.
+const AFTER_EMPTYING: &str = "if the target was emptied, repeat `fleet-cluster backup to`";
 
 /// The catalog of a new backup, while the leader adds the parts.
 #[derive(Default)]
@@ -129,7 +132,11 @@ impl Attempt<'_> {
         let nodes = |state: &fleet_core::State| {
             state.nodes().get(&self.leader.raft.id()).map(|node| node.name.to_string())
         };
-        format!("on node {}, {error}", self.leader.raft.read(nodes).unwrap_or_default())
+        let node: String = self.leader.raft.read(nodes).unwrap_or_default();
+        match error {
+            ResticError::NoRepository(_) => format!("on node {node}, {error}; {AFTER_EMPTYING}"),
+            _ => format!("on node {node}, {error}"),
+        }
     }
 
     /// Runs a step of the upkeep, and retains its findings even if the step fails.
