@@ -20,8 +20,8 @@ config = { path = ".claw/claw.json", reserved = { port = "{port}" } }
 directories = [".claw"]
 
 [import]
-directory_keys = ["work"]
-defaults.team."*".work = "{home}/.claw/work-{name}"
+directory_keys = ["desk"]
+defaults.team."*".desk = "{home}/.claw/desk-{name}"
 left_out = ["claw.json*"]
 key_files = [".env"]
 lock_files = ["run.lock"]
@@ -39,21 +39,21 @@ fn a_folder_and_an_archive_become_agents() {
     fs::write(shared.join("runtimes/claw.toml"), RUNTIME).unwrap();
     cluster.configure(1, &format!("runtime_dirs = [{:?}]\n", shared.join("runtimes")));
     let cluster = cluster.form(1, CALM);
-    let config = "{port: 1, work: '/home/node/.claw/work', team: {x: {}, y: {}}, // old\n\
+    let config = "{port: 1, desk: '/home/node/.claw/desk', team: {x: {}, y: {}}, // old\n\
                   models: {mine: {apiKey: 'sk-12345678'}}}";
     for (path, content) in [
         ("volume/_data/claw.json", config),
         ("volume/_data/claw.json.bak", "{}"),
         ("volume/_data/.env", "A=1"),
-        ("volume/_data/work-x/memo", "of x"),
+        ("volume/_data/desk-x/memo", "of x"),
         ("second/memo", "remembered"),
     ] {
         fs::create_dir_all(shared.join(path).parent().unwrap()).unwrap();
         fs::write(shared.join(path), content).unwrap();
     }
-    symlink("/home/node/.claw/work/memo", shared.join("volume/_data/link")).unwrap();
+    symlink("/home/node/.claw/desk/memo", shared.join("volume/_data/link")).unwrap();
     let path = |name: &str| shared.join(name).display().to_string();
-    let folder = format!("/home/node/.claw/work={}", path("second"));
+    let folder = format!("/home/node/.claw/desk={}", path("second"));
     let import = |agent: &str, source: &str, more: &[&str]| {
         let args =
             ["agent", "import", agent, &path(source), "--runtime", "claw", "--folder", &folder];
@@ -92,10 +92,10 @@ fn a_folder_and_an_archive_become_agents() {
             serde_json::from_str(shown["spec"]["configJson"].as_str().unwrap()).unwrap();
         let state = format!("/var/lib/fleets/{agent}/.claw");
         assert_eq!(
-            (&config["port"], &config["work"]),
-            (&Value::Null, &json!(format!("{state}/work")))
+            (&config["port"], &config["desk"]),
+            (&Value::Null, &json!(format!("{state}/desk")))
         );
-        assert_eq!(config["team"], json!({"x": {"work": format!("{state}/work-x")}, "y": {}}));
+        assert_eq!(config["team"], json!({"x": {"desk": format!("{state}/desk-x")}, "y": {}}));
         let look = "cat .claw/link && ! test -e .claw/claw.json.bak";
         assert_eq!(cluster.ok(&["agent", "exec", agent, "--", "sh", "-c", look]), "remembered");
     }
