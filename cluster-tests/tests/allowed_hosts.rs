@@ -214,7 +214,7 @@ fn a_paused_daemon_passes_nothing_on_after_the_lease() {
 }
 
 #[test]
-fn slow_a_proxy_that_ignores_the_lease_is_noticed() {
+fn mutant_a_proxy_that_ignores_the_lease_is_noticed() {
     assert!(passes_late(Some("killed-is-not-silent")));
 }
 
