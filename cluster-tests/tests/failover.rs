@@ -62,8 +62,9 @@ fn agents_of_a_dead_node_run_elsewhere_and_not_before_their_lease_is_over() {
     let lost = host_of(&cluster.agent("f/a1"));
     let alive: Vec<u32> = (1..=3).filter(|n| *n != lost).collect();
     cluster.point_at(&alive);
-    cluster.power_off(lost);
+    // The clock starts first, because `power_off` returns well after the cut on a busy machine.
     let off = Instant::now();
+    cluster.power_off(lost);
     let now_on = cluster.wait_ready("f/a1", 2, 30);
     let waited = off.elapsed().as_millis();
     assert_ne!(now_on, lost);
