@@ -26,6 +26,8 @@ import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
 export const OWN_ADDRESS = "10.87.0.254";
 const ENTRY_PORT = 8443;
 const CONNECT_TIMEOUT_MS = 1000;
+// TCP sends no keepalive while bytes are unacknowledged, as they are when a node dies in a handshake.
+const HANDSHAKE_TIMEOUT_MS = 10_000;
 // A sender without TCP keepalive waits for its own timeout if the called node loses power, and no
 // cluster can notice or shorten that wait. A live node that hangs still answers the probes.
 const KEEPALIVE_MS = 5000;
@@ -114,13 +116,17 @@ async function postToNode(options, body) {
   secureContext ??= createSecureContext({ ca: settings.certificate });
   const result = { status: 0, headers: {}, body: "", began: performance.now(), isSent: false };
   const outgoing = request({ ...options, port: ENTRY_PORT, agent: false, secureContext });
-  const timer = setTimeout(() => outgoing.destroy(new Error("no connection")), CONNECT_TIMEOUT_MS);
+  let timer = setTimeout(() => outgoing.destroy(new Error("no connection")), CONNECT_TIMEOUT_MS);
   outgoing.on("socket", (socket) => {
     socket.on("connect", () => {
       clearTimeout(timer);
+      timer = setTimeout(() => outgoing.destroy(new Error("no handshake")), HANDSHAKE_TIMEOUT_MS);
       socket.setKeepAlive(true, KEEPALIVE_MS);
     });
-    socket.on("secureConnect", () => (result.isSent = true));
+    socket.on("secureConnect", () => {
+      clearTimeout(timer);
+      result.isSent = true;
+    });
   });
   // An error after the head of the response shows when the body is read.
   outgoing.on("error", () => clearTimeout(timer));
