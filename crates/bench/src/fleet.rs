@@ -28,6 +28,8 @@ use crate::{load::Write, scale::Scale};
 const NODES: u16 = 3;
 /// Number of connections that all clients share. The etcd cluster gets the same number.
 const CONNECTIONS: usize = 8;
+/// Longest wait for one status, whose cost grows with the number of agents.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Cluster {
     binary: PathBuf,
@@ -131,7 +133,7 @@ impl Cluster {
         until(|| async {
             for node in self.nodes().filter(|n| self.daemons[usize::from(*n)].is_some()) {
                 let channel = self.channel(node)?;
-                let status = tokio::time::timeout(Duration::from_secs(1), status(&channel)).await;
+                let status = tokio::time::timeout(STATUS_TIMEOUT, status(&channel)).await;
                 let Ok(Ok(status)) = status else { continue };
                 let leader = status.nodes.iter().find(|node| node.name == status.leader);
                 let Some(leader) = leader else { continue };
