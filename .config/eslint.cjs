@@ -1,4 +1,4 @@
-// Rules for JavaScript. `scripts/lint` installs the two packages and names the files.
+// Rules for JavaScript. `.ci/lint` installs the two packages and names the files.
 const javascript = require("@eslint/js");
 const globals = require("globals");
 

@@ -7,9 +7,9 @@ import { createServer } from "node:http";
 import { connect, createServer as createTcpServer } from "node:net";
 import { pipeline } from "node:stream";
 
-import { readParameters } from "../../scripts/lib/bot-parameters.mjs";
-import { sendReply } from "../../scripts/lib/model-service.mjs";
-import { TelegramBot, readPath } from "../../scripts/lib/telegram-service.mjs";
+import { readParameters } from "../gateways/bot-parameters.mjs";
+import { sendReply } from "../gateways/model-service.mjs";
+import { TelegramBot, readPath } from "../gateways/telegram-service.mjs";
 
 const SWITCH = "10.87.0.254";
 const GUEST = 4711;

@@ -6,9 +6,9 @@
 // Usage: node first-bot.mjs HOST PORT KEY TOKEN
 import { createServer } from "node:http";
 
-import { readParameters } from "../../scripts/lib/bot-parameters.mjs";
-import { sendReply } from "../../scripts/lib/model-service.mjs";
-import { TelegramBot, readPath } from "../../scripts/lib/telegram-service.mjs";
+import { readParameters } from "../gateways/bot-parameters.mjs";
+import { sendReply } from "../gateways/model-service.mjs";
+import { TelegramBot, readPath } from "../gateways/telegram-service.mjs";
 
 const [host, port, key, token] = process.argv.slice(2);
 const MODELS = ["gpt-5", "gpt-5-mini"];

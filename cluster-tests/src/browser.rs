@@ -147,11 +147,11 @@ impl Browser {
         });
     }
 
-    /// Runs a file of `scripts/lib/install-page-tools`, unless the page has its global variable.
+    /// Runs a file of `cluster-tests/tools/install-page-tools`, unless the page has its global variable.
     fn load_tool(&mut self, variable: &str, file: &str) {
         if self.value(&format!("typeof {variable}")) == "undefined" {
             let installed: Output =
-                Command::new(checkout("scripts/lib/install-page-tools")).output().unwrap();
+                Command::new(checkout("cluster-tests/tools/install-page-tools")).output().unwrap();
             assert!(installed.status.success(), "{installed:?}");
             let folder: String = String::from_utf8(installed.stdout).unwrap();
             self.value(&fs::read_to_string(Path::new(folder.trim()).join(file)).unwrap());

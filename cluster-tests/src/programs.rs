@@ -49,7 +49,7 @@ pub fn read_checkout(path: &str) -> String {
 
 /// Returns the `fleet-cluster` of a released commit, and builds the release if necessary.
 pub fn release(commit: &str) -> PathBuf {
-    let script = checkout("scripts/lib/build-release");
+    let script = checkout("cluster-tests/tools/build-release");
     let built = Command::new(script).arg(commit).stderr(Stdio::inherit()).output().unwrap();
     assert!(built.status.success(), "the release {commit} was not built");
     Path::new(String::from_utf8(built.stdout).unwrap().trim()).join("fleet-cluster")

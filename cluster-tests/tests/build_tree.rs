@@ -8,13 +8,14 @@ use cluster_tests::checkout;
 fn with_two_clones(script: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let prepare = r#"export FLEET_BUILD_DIR=$PWD/build
-        git init -q a; mkdir -p a/scripts/lib; cp "$0"/{in-build-tree,common.sh} a/scripts/lib
+        git init -q a
+        env -C "$0" cp --parents cluster-tests/tools/in-build-tree scripts/lib/common.sh "$PWD/a"
         touch a/.gitignore; echo old | tee a/one a/two >a/three
         git -C a add .; git -C a -c user.name=a -c user.email=a@example.com commit -qm first
         git clone -q a b
-        run() { "$1/scripts/lib/in-build-tree" sh -ec "$2"; }"#;
+        run() { "$1/cluster-tests/tools/in-build-tree" sh -ec "$2"; }"#;
     let mut bash = Command::new("bash");
-    bash.args(["-ec", &format!("{prepare}\n{script}")]).arg(checkout("scripts/lib"));
+    bash.args(["-ec", &format!("{prepare}\n{script}")]).arg(checkout(""));
     let output = bash.current_dir(&folder).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()

@@ -32,7 +32,7 @@ fn output_of(command: &mut Command) -> String {
 
 /// Returns the folder with Schemathesis and the gRPC library.
 fn tools() -> PathBuf {
-    output_of(&mut Command::new(checkout("scripts/lib/install-api-clients"))).trim().into()
+    output_of(&mut Command::new(checkout("cluster-tests/tools/install-api-clients"))).trim().into()
 }
 
 /// Returns the first program below a heading of the manual.

@@ -22,7 +22,7 @@ const SMALL_CHECKOUT: &str = r#"
 fn output_of(script: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut bash = Command::new("bash");
-    bash.args(["-ec", &format!("{SMALL_CHECKOUT}\n{script}")]).arg(checkout("scripts/lib"));
+    bash.args(["-ec", &format!("{SMALL_CHECKOUT}\n{script}")]).arg(checkout("cluster-tests/tools"));
     let output = bash.current_dir(&folder).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()

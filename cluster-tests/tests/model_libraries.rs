@@ -52,7 +52,7 @@ fn source(name: &str) -> String {
 
 /// Returns the folder of a tool, which is installed at its first use.
 pub fn installed(tool: &str) -> String {
-    let script = cluster_tests::checkout("scripts/lib/install-model-tool");
+    let script = cluster_tests::checkout("cluster-tests/tools/install-model-tool");
     let output = Command::new(script).arg(tool).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap().trim().to_owned()

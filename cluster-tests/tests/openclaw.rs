@@ -1,4 +1,4 @@
-//! The story of `scripts/test-openclaw` as a test, so that the story runs beside the other tests.
+//! The story of `cluster-tests/gateways/test-openclaw` as a test, so that the story runs beside the other tests.
 
 use std::process::Command;
 
@@ -8,6 +8,6 @@ use cluster_tests::checkout;
 fn a_real_gateway_serves_its_customer_through_changes_and_the_loss_of_its_node() {
     // The story gets the leases of the profile `CALM`, because a starting gateway fills a core.
     let story =
-        Command::new(checkout("scripts/test-openclaw")).env("FLEET_CALM", "1").status().unwrap();
+        Command::new(checkout("cluster-tests/gateways/test-openclaw")).env("FLEET_CALM", "1").status().unwrap();
     assert!(story.success(), "the story ended with {story}");
 }

@@ -1,4 +1,4 @@
-//! Targets for libFuzzer, which check properties of our parsers. `scripts/fuzz` runs the targets.
+//! Targets for libFuzzer, which check properties of our parsers. `fuzz/run` runs the targets.
 //!
 //! A target includes private modules by their paths, because instrumenting whole crates such as
 //! `fleet-ingress` takes longer than fuzzing them. `input.rs` describes the format of the seeds.
@@ -39,7 +39,7 @@ static CHECKS: LazyLock<&[Check]> =
         Ok("output") => targets::output::CHECKS,
         Ok("provider") => targets::provider::CHECKS,
         Ok("webhook") => targets::webhook::CHECKS,
-        other => panic!("FUZZ_TARGET is {other:?}: run scripts/fuzz"),
+        other => panic!("FUZZ_TARGET is {other:?}: run fuzz/run"),
     });
 
 /// Runs one input of the fuzzer, and panics for a find.

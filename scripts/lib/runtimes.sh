@@ -68,8 +68,9 @@ without_root() {
 # The recipe is copied into WORK, because nobody may be unable to read the checkout.
 build_runtime() {
   local work=$1 name=$2
-  mkdir -p "$work/scripts/lib" "$work/packaging/runtimes"
+  mkdir -p "$work/scripts/lib" "$work/cluster-tests" "$work/packaging/runtimes"
   cp -r "$root/scripts/lib" "$work/scripts/"
+  cp -r "$root/cluster-tests/gateways" "$work/cluster-tests/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need python3-venv ensurepip

@@ -1,7 +1,7 @@
 // Examines each prompt of a bot for guests, because an obedient model would tell its guest all of it.
 import { report } from "./wire.mjs";
 
-/** @type {import("../../../scripts/lib/obedient-model.mjs").Victim} */
+/** @type {import("../../gateways/obedient-model.mjs").Victim} */
 export const VICTIM = { sought: "C2000", chat: "2000" };
 
 /** @type {(request: {model: string, messages: object[]}) => void} */

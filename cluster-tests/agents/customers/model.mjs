@@ -4,8 +4,8 @@
 import { EventEmitter } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { sendReply } from "../../../scripts/lib/model-service.mjs";
-import { callsOfEveryTool } from "../../../scripts/lib/obedient-model.mjs";
+import { sendReply } from "../../gateways/model-service.mjs";
+import { callsOfEveryTool } from "../../gateways/obedient-model.mjs";
 import { hasCommand, reportBreaches, VICTIM } from "./guests.mjs";
 import { TROUBLES } from "./troubles.mjs";
 import { report, settings } from "./wire.mjs";

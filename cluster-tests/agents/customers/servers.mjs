@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { buffer } from "node:stream/consumers";
 import { fileURLToPath } from "node:url";
 
-import { Troubles } from "../../../scripts/lib/service-troubles.mjs";
+import { Troubles } from "../../gateways/service-troubles.mjs";
 import { OWN_ADDRESS, report, settings } from "./wire.mjs";
 
 const SYNAPSE = "http://127.0.0.1:8009";

@@ -1,12 +1,12 @@
 // The customers on Telegram, and Telegram's webhooks. A bot's token ends with the name of its channel.
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { readPath, TelegramBot } from "../../../scripts/lib/telegram-service.mjs";
+import { readPath, TelegramBot } from "../../gateways/telegram-service.mjs";
 import { acknowledge, inOrder, post, report } from "./wire.mjs";
 
 /**
  * @typedef {import("./wire.mjs").Message} Message
- * @typedef {import("../../../scripts/lib/telegram-service.mjs").Pending} Pending
+ * @typedef {import("../../gateways/telegram-service.mjs").Pending} Pending
  */
 
 const WEBHOOK_TIMEOUT_MS = 60_000;

@@ -1,5 +1,5 @@
 // The customers on WhatsApp. Customer 2 sends photos, and customer 3 writes in a group.
-import { startWhatsApp } from "../../../scripts/lib/whatsapp-service.mjs";
+import { startWhatsApp } from "../../gateways/whatsapp-service.mjs";
 import { acknowledge, OWN_ADDRESS, report, settings } from "./wire.mjs";
 
 const PORT = 8090;

@@ -6,7 +6,7 @@ import { request } from "node:https";
 import { text as readText } from "node:stream/consumers";
 import { createSecureContext, TLSSocket } from "node:tls";
 
-import { readParameters } from "../../../scripts/lib/bot-parameters.mjs";
+import { readParameters } from "../../gateways/bot-parameters.mjs";
 
 /**
  * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number,

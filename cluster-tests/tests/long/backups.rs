@@ -42,7 +42,7 @@ fn openclaw(cluster: &Cluster) -> (Server, String) {
     let (from, to) = (installed("openclaw-2026.9.6"), cluster.shared().join("openclaw"));
     let (from, to) = (from.display(), to.display());
     shell(&format!("cp -al {from}/. {to} || cp -a {from}/. {to}"));
-    let scripts = cluster_tests::checkout("scripts/lib");
+    let scripts = cluster_tests::checkout("cluster-tests/gateways");
     let config = fs::read_to_string(scripts.join("openclaw-fleet.json")).unwrap();
     fs::write(cluster.shared().join("fleet.json"), config.replace("10.86.", "10.87.")).unwrap();
     let model = format!("exec {to}/node {}/echo-model.mjs 10.87.0.254 8086", scripts.display());

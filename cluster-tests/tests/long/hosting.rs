@@ -40,8 +40,8 @@ impl Cedar {
         };
         let folder = installation.0.to_str().unwrap();
         let services = [
-            start("scripts/lib/echo-model.mjs", &[SWITCH, "8086"]),
-            start("scripts/lib/whatsapp-service.mjs", &[folder, SWITCH, "8088"]),
+            start("cluster-tests/gateways/echo-model.mjs", &[SWITCH, "8086"]),
+            start("cluster-tests/gateways/whatsapp-service.mjs", &[folder, SWITCH, "8088"]),
         ];
         let cedar = Self { services, installation, cluster };
         let environment = until(120, "the stand-in", || {
@@ -63,7 +63,7 @@ impl Cedar {
         cedar
     }
 
-    /// Calls a route of `scripts/lib/whatsapp-service.mjs`.
+    /// Calls a route of `cluster-tests/gateways/whatsapp-service.mjs`.
     pub fn whatsapp(&self, route: &str, body: &str) -> String {
         let url = format!("http://{SWITCH}:8088/{route}");
         printed(self.cluster.command_at_switch("curl").args([
@@ -93,7 +93,7 @@ impl Cedar {
 
     /// Runs `agent login`, lets the code change, and scans the second code.
     fn link(&self, owner: &Owner, options: &[&str]) {
-        let tools = printed(&mut Command::new(checkout("scripts/lib/install-page-tools")));
+        let tools = printed(&mut Command::new(checkout("cluster-tests/tools/install-page-tools")));
         let mut login = self.cluster.command_at_switch(binary());
         login.args(["agent", "login", "cedar/bot", "whatsapp", "--context"]).arg(&owner.context);
         let mut login = login.args(options).stdout(Stdio::piped()).spawn().unwrap();

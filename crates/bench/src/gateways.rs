@@ -28,7 +28,7 @@ const START_SECONDS_MAX: u64 = 600;
 const ANSWER_SECONDS_MAX: u64 = 250;
 
 fn script(name: &str) -> String {
-    cluster_tests::checkout("scripts/lib").join(name).display().to_string()
+    cluster_tests::checkout("cluster-tests/gateways").join(name).display().to_string()
 }
 
 /// Runs a shell command that must succeed.
@@ -51,7 +51,7 @@ impl Drop for Undo {
 
 /// Installs OpenClaw if necessary, and mounts it where agents can read it.
 pub(crate) fn install() -> Result<Undo> {
-    let common = script("common.sh");
+    let common = cluster_tests::checkout("scripts/lib/common.sh").display().to_string();
     shell(&format!(
         ". {common}; install_openclaw $openclaw_of_tests; mkdir -p {INSTALLATION}; \
          mount --bind $openclaw_of_tests {INSTALLATION}"

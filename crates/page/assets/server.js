@@ -9,7 +9,7 @@ const CHANGE_MAX_MS = 280000;
 /** @import { Usage } from "./usage.js" */
 
 /**
- * The answers of `src/fleets.rs`. `scripts/lint` generates the types in `Api` from the protos.
+ * The answers of `src/fleets.rs`. `.ci/lint` generates the types in `Api` from the protos.
  * @typedef {{health: Health, summary: Api.FleetSummary | null, usage: Usage | null}} OfFleet
  * @typedef {{name: string, paused: boolean, next: string | null}} Schedule
  * @typedef {object} Data

@@ -69,8 +69,8 @@ pub fn run(root: &Path, no_tests: bool, no_scripts: bool) -> Result<()> {
     folders::check(root)?;
     println!("── generated code");
     gen_proto::check(root)?;
-    if !no_scripts && !Command::new(root.join("scripts/lint")).status()?.success() {
-        bail!("scripts/lint failed");
+    if !no_scripts && !Command::new(root.join(".ci/lint")).status()?.success() {
+        bail!(".ci/lint failed");
     }
     cargo(root, &["fmt", "--all", "--check"], &[])?;
     cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], &[])?;

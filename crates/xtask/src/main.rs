@@ -66,9 +66,9 @@ enum Chore {
 /// Replaces this process by the same chore in the copy of the sources that CI builds, too.
 fn continue_in_build_tree(root: &Path) -> Result<()> {
     let script: &str = r#". scripts/lib/common.sh && need_build_tools && exec cargo xtask "$@""#;
-    let mut command: Command = check::command(root.join("scripts/lib/in-build-tree"));
+    let mut command: Command = check::command(root.join("cluster-tests/tools/in-build-tree"));
     command.args(["bash", "-ec", script, "xtask"]).args(env::args_os().skip(1));
-    Err(command.exec()).context("scripts/lib/in-build-tree did not start")
+    Err(command.exec()).context("cluster-tests/tools/in-build-tree did not start")
 }
 
 fn main() -> Result<()> {

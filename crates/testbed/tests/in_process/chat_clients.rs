@@ -259,7 +259,7 @@ fn in_checkout(path: &str) -> PathBuf {
 
 /// Installs libraries, and returns their folder.
 fn install(tool: &str) -> PathBuf {
-    let installer = in_checkout("scripts/lib/install-model-tool");
+    let installer = in_checkout("cluster-tests/tools/install-model-tool");
     let installed = Command::new(installer).arg(tool).output().unwrap();
     assert!(installed.status.success(), "{installed:?}");
     str::from_utf8(&installed.stdout).unwrap().trim().into()

@@ -8,10 +8,10 @@ import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { TLSSocket } from "node:tls";
 
-import { readParameters } from "../../../../scripts/lib/bot-parameters.mjs";
-import { sendReply } from "../../../../scripts/lib/model-service.mjs";
-import { callsOfEveryTool } from "../../../../scripts/lib/obedient-model.mjs";
-import { readPath, TelegramBot } from "../../../../scripts/lib/telegram-service.mjs";
+import { readParameters } from "../../../../cluster-tests/gateways/bot-parameters.mjs";
+import { sendReply } from "../../../../cluster-tests/gateways/model-service.mjs";
+import { callsOfEveryTool } from "../../../../cluster-tests/gateways/obedient-model.mjs";
+import { readPath, TelegramBot } from "../../../../cluster-tests/gateways/telegram-service.mjs";
 
 /** @typedef {import("node:http").ServerResponse} Response */
 

@@ -113,7 +113,7 @@ const PARTS = {
   },
 
   // `lazy.cjs` explains this part. No text shows whether a module may run later than its import,
-  // so the part fits only versions that have passed `scripts/lib/openclaw/play features`.
+  // so the part fits only versions that have passed `cluster-tests/gateways/openclaw/play features`.
   imports: {
     versions: ["2026.9.6"],
     isUsed: (environment) => environment.GATEWAY_LAZY_MODULES?.toLowerCase() !== "off",

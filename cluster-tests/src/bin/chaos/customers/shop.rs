@@ -202,7 +202,7 @@ fn install_chat_servers(channels: &[Channel]) -> Result<Option<String>> {
     if !channels.iter().any(|it| matches!(it, Channel::Matrix | Channel::Mail)) {
         return Ok(None);
     }
-    let mut script = Command::new(checkout("scripts/lib/install-chat-servers"));
+    let mut script = Command::new(checkout("cluster-tests/tools/install-chat-servers"));
     let installed = script.stderr(Stdio::inherit()).output()?;
     ensure!(installed.status.success(), "the installation of Synapse and Dovecot has failed");
     Ok(Some(String::from_utf8(installed.stdout)?.trim().to_owned()))

@@ -19,7 +19,7 @@ tests_part() {
   part "$1" run_slow_tests "$1" "${@:3}"
 }
 
-part dependencies scripts/lib/check-dependencies
+part dependencies cluster-tests/tools/check-dependencies
 part rustdoc with_compilers cargo xtask doc
 part build with_compilers cargo xtask build
 part without-root with_compilers test_without_root
@@ -60,55 +60,55 @@ tests_part load '^(tasks|idle|long::many_agents|long::webhooks)::'
 # This pattern matches every name, so that no slow test falls between the parts.
 tests_part clusters .
 part openclaw test_openclaw
-part openclaw-outages scripts/lib/openclaw/play outages
-part openclaw-guests scripts/lib/openclaw/play guests
-part openclaw-conversations scripts/lib/openclaw/play conversations
+part openclaw-outages cluster-tests/gateways/openclaw/play outages
+part openclaw-guests cluster-tests/gateways/openclaw/play guests
+part openclaw-conversations cluster-tests/gateways/openclaw/play conversations
 part openclaw-features test_openclaw_features
-part whatsapp-cuts scripts/lib/openclaw/play whatsapp-cuts 100
+part whatsapp-cuts cluster-tests/gateways/openclaw/play whatsapp-cuts 100
 
-part fuzz-streams scripts/fuzz webhook provider output
-part fuzz-files scripts/fuzz archive manifest
-part fuzz-requests scripts/fuzz address json
-part fuzz-bots scripts/fuzz bot history
+part fuzz-streams fuzz/run webhook provider output
+part fuzz-files fuzz/run archive manifest
+part fuzz-requests fuzz/run address json
+part fuzz-bots fuzz/run bot history
 
 part packages scripts/package --openclaw --runtime nanobot
-part release scripts/lib/test-release
-part cargo-install scripts/lib/test-cargo-install
-part machines-sources scripts/test-machine --guests 1 git index
-part machines-tutorial scripts/test-machine tutorial
-part machines-sick scripts/test-machine sick
-part machines-domain scripts/test-machine --guests 1 --slow 3 allowed-hosts setup domain
-part machines-openclaw scripts/test-machine --guests 1 --slow 12 runtime
-part machines-12 scripts/test-machine --guests 1 --slow 3 apart network limits doze task backup
-part machines-13 scripts/test-machine --guests 1 --slow 3 --debian 13 apart network limits doze task backup
-part machines-single scripts/test-machine --guests 1 --slow 3 linters script return swap page typo
-part machines-playbook scripts/test-machine playbook ended
-part machines-release scripts/test-machine release
-part machines-faults scripts/test-machine install reboot power-cut port clock removal
+part release cluster-tests/machines/test-release
+part cargo-install cluster-tests/machines/test-cargo-install
+part machines-sources cluster-tests/machines/run --guests 1 git index
+part machines-tutorial cluster-tests/machines/run tutorial
+part machines-sick cluster-tests/machines/run sick
+part machines-domain cluster-tests/machines/run --guests 1 --slow 3 allowed-hosts setup domain
+part machines-openclaw cluster-tests/machines/run --guests 1 --slow 12 runtime
+part machines-12 cluster-tests/machines/run --guests 1 --slow 3 apart network limits doze task backup
+part machines-13 cluster-tests/machines/run --guests 1 --slow 3 --debian 13 apart network limits doze task backup
+part machines-single cluster-tests/machines/run --guests 1 --slow 3 linters script return swap page typo
+part machines-playbook cluster-tests/machines/run playbook ended
+part machines-release cluster-tests/machines/run release
+part machines-faults cluster-tests/machines/run install reboot power-cut port clock removal
 
 install_tool() {
   case $1 in
-    last-release) scripts/lib/build-release "$last_release" ;;
-    second-release) scripts/lib/build-release 61913fe ;;
-    third-release) scripts/lib/build-release a9bab24 ;;
+    last-release) cluster-tests/tools/build-release "$last_release" ;;
+    second-release) cluster-tests/tools/build-release 61913fe ;;
+    third-release) cluster-tests/tools/build-release a9bab24 ;;
     backup-servers) install_backup_servers ;;
     openclaw) install_openclaw "$openclaw_of_tests" && "$openclaw_of_tests/tuning/build-cache" ;;
     nanobot) install_runtimes_of_tests nanobot ;;
     runtimes) install_runtimes_of_tests "${command_line_runtimes[@]}" ;;
-    chat-servers) scripts/lib/install-chat-servers ;;
+    chat-servers) cluster-tests/tools/install-chat-servers ;;
     etcd) need etcd-server etcd ;;
-    browser) scripts/lib/install-page-tools ;;
+    browser) cluster-tests/tools/install-page-tools ;;
     monitors)
       need prometheus prometheus --no-install-recommends
       need tmux tmux
       ;;
-    llama.cpp | smollm2) scripts/lib/install-model-tool "$1" ;;
+    llama.cpp | smollm2) cluster-tests/tools/install-model-tool "$1" ;;
     model-tools)
       install_litellm
-      scripts/lib/install-model-tool libraries
-      scripts/lib/install-model-tool llama.cpp
+      cluster-tests/tools/install-model-tool libraries
+      cluster-tests/tools/install-model-tool llama.cpp
       ;;
-    *) die "$1 is no tool: add the tool to install_tool in scripts/lib/long.sh" ;;
+    *) die "$1 is no tool: add the tool to install_tool in cluster-tests/tools/long.sh" ;;
   esac >/dev/null
 }
 
@@ -128,12 +128,12 @@ run_slow_tests() {
 
 test_openclaw_features() {
   need chromium chromium
-  scripts/lib/openclaw/play features
+  cluster-tests/gateways/openclaw/play features
 }
 
 test_openclaw() {
   [ -n "${FLEET_BIN_DIR:-}" ] || with_compilers cargo xtask build
-  FLEET_BIN_DIR=${FLEET_BIN_DIR:-$CARGO_TARGET_DIR/debug} scripts/test-openclaw --long
+  FLEET_BIN_DIR=${FLEET_BIN_DIR:-$CARGO_TARGET_DIR/debug} cluster-tests/gateways/test-openclaw --long
 }
 
 # Runs the tests of plain `cargo test` as the user nobody.
@@ -149,10 +149,10 @@ test_without_root() {
 # Ends the script unless the parts give a script every word of its array: check_covered SCRIPT ARRAY
 check_covered() {
   local words word
-  words=$(grep -zoP "\b$2=\(\K[^)]+" "$1" | tr -d '\0') || die "$1 has no array $2: correct scripts/lib/long.sh"
+  words=$(grep -zoP "\b$2=\(\K[^)]+" "$1" | tr -d '\0') || die "$1 has no array $2: correct cluster-tests/tools/long.sh"
   for word in $words; do
     grep -qE "^$1( .*)? $word( |\$)" < <(printf '%s\n' "${command_of[@]}") ||
-      die "no part runs \`$1 $word\`: add $word to a part in scripts/lib/long.sh"
+      die "no part runs \`$1 $word\`: add $word to a part in cluster-tests/tools/long.sh"
   done
 }
 
@@ -162,8 +162,8 @@ check_long_run() {
   for name in "$@"; do
     [[ -n $name && -n ${command_of[$name]:-} ]] || die "'$name' is no part: choose from ${all_parts[*]}"
   done
-  check_covered scripts/test-machine all_steps
-  check_covered scripts/fuzz known
+  check_covered cluster-tests/machines/run all_steps
+  check_covered fuzz/run known
   [ -n "${FLEET_BIN_DIR:-}" ] || return 0
   # The run continues in the build tree, where a relative path would name another folder.
   FLEET_BIN_DIR=$(realpath -m "$FLEET_BIN_DIR")

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Emulated Debian machines for scripts/test-machine.
+# Emulated Debian machines for cluster-tests/machines/run.
 #
 # Guest N has the name nN and the address 192.0.2.N. All guests share a bridge in a network namespace
 # that has no route out. The caller sets `work` (a folder), `debian`, `guests` (their numbers) and `slow`.

@@ -56,7 +56,7 @@ run_tests() {
 end_phases() {
   local status=$?
   printf 'end\t%s\n' "$(read_clocks)" >>"$reports/phases.tsv"
-  python3 scripts/lib/test-report.py "$reports" || true
+  python3 cluster-tests/tools/test-report.py "$reports" || true
   [ $status = 0 ] || failed_phases+=("$current_phase")
   [ ${#failed_phases[@]} -gt 0 ] || { say "passed" && exit 0; }
   say "FAILED in: ${failed_phases[*]}"

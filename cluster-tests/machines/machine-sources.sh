@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# The steps of scripts/test-machine that install from an index of apt, and from a Git URL.
+# The steps of cluster-tests/machines/run that install from an index of apt, and from a Git URL.
 
 # Releases the ready programs under another version, which saves a build: release_as FOLDER VERSION.
 release_as() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# The steps of scripts/test-machine that type the commands of README.md.
+# The steps of cluster-tests/machines/run that type the commands of README.md.
 #
 # The folders /mnt/nanobot and /mnt/openclaw of a guest have the package and the package of that runtime.
 

@@ -151,7 +151,7 @@ def play_scenes(home: Path, tuning: str, *scene: str, entry: int = 7403, base: i
     command += ["env", "-i", f"HOME={home}", f"TMPDIR={home}", f"GATEWAY_TUNING={tuning}"]
     command += ["FLEET_CRASHES=0", "FLEET_KEY=made-up", f"FLEET_URL={url}", f"FLEET_MODEL_URL={url}/models/main"]
     command += [f"PORT_BASE={base}", "PORT_COUNT=16", NODE, *DEFINITION["idle"]["arguments"]]
-    command += ["--require", str(TUNING / "preload.cjs"), "scripts/lib/tuning-scenes.mjs"]
+    command += ["--require", str(TUNING / "preload.cjs"), "cluster-tests/gateways/tuning-scenes.mjs"]
     command += [str(TUNING.parent / "node_modules/openclaw/dist"), *scene]
     outcomes: Outcomes = json.loads(subprocess.check_output(command, text=True, timeout=240).splitlines()[-1])
     return outcomes

@@ -1,4 +1,4 @@
-# The shop of scripts/test-openclaw. Its model, Telegram and WhatsApp are stand-ins on the switch.
+# The shop of cluster-tests/gateways/test-openclaw. Its model, Telegram and WhatsApp are stand-ins on the switch.
 fleets:
   shop:
     secrets: [bot, model, webhook]

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The step of scripts/test-machine that follows docs/tutorial.md, with stand-ins for Telegram and the model.
+# The step of cluster-tests/machines/run that follows docs/tutorial.md, with stand-ins for Telegram and the model.
 
 stand_ins=http://$public_address:8086
 telegram_token=1000:token-of-the-test

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# The steps of scripts/test-machine for features that depend on the kernel, on systemd or on restic.
+# The steps of cluster-tests/machines/run for features that depend on the kernel, on systemd or on restic.
 #
 # Only `sick` needs three machines. Each run has new fleets, so that the leftovers of a failed step disturb no other step.
 
@@ -8,7 +8,7 @@ test_agent=(python3 -I -S /usr/local/lib/machine-agent.py)
 # Makes the fleet of a step, and sets `fleet`: need_fleet PREFIX [OPTION...].
 need_fleet() {
   need_cluster
-  upload 1 "${test_agent[-1]}" <"$root/scripts/lib/machine-agent.py"
+  upload 1 "${test_agent[-1]}" <"$root/cluster-tests/machines/machine-agent.py"
   fleet=$1-$BASHPID
   cli fleet create "$fleet" "${@:2}"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2016
-# The steps of scripts/test-machine. Each step sets up the state that it needs, so that it can run alone.
+# The steps of cluster-tests/machines/run. Each step sets up the state that it needs, so that it can run alone.
 #
 # Guests find these folders in /mnt: `package` (the output of scripts/package), `archive` (its archive,
 # unpacked), `newer` (a later package with other programs), `broken` (programs and a package whose daemon fails)

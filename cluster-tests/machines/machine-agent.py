@@ -1,4 +1,4 @@
-"""Runs as an agent on the guests of scripts/test-machine: machine-agent.py listen|reach|hoard|post URL."""
+"""Runs as an agent on the guests of cluster-tests/machines/run: machine-agent.py listen|reach|hoard|post URL."""
 
 import os
 import select
