@@ -12,7 +12,7 @@ use super::{
     Channel, Secrets, Setup,
     http::base_url,
     manifest::{Answers, Audience, Model, Written},
-    provider::{self, Models, Provider},
+    provider::{self, Listed, Models, Provider},
     telegram::Account,
     terminal::{self, Question},
 };
@@ -118,8 +118,9 @@ async fn ask_model(
     models: &Models,
     stated: Option<&str>,
 ) -> Result<(String, ModelTrial)> {
-    let names: Vec<&str> = models.keys().map(String::as_str).collect();
-    let only = names.first().copied().filter(|_| names.len() == 1);
+    let lasting = models.iter().filter(|it| it.1.shutdown_date.is_none());
+    let names: Vec<&str> = lasting.map(|it| it.0.as_str()).collect();
+    let only = models.keys().next().map(String::as_str).filter(|_| models.len() == 1);
     let check = async |name: &str| {
         if matches!(name, "" | "?") {
             ensure!(!names.is_empty(), "the provider lists no models: write the name of one");
@@ -144,11 +145,17 @@ async fn ask_key_and_model(
     let mut stated = (!(may_ask && needs_key)).then(|| from_file.unwrap_or_default());
     loop {
         let check = async |key: &str| Ok((key.to_owned(), provider.models(key).await?));
-        let (key, models) = KEY.ask(stated.take().as_deref(), check).await?;
+        let (key, mut models) = KEY.ask(stated.take().as_deref(), check).await?;
         let (name, trial) = ask_model(&provider, &key, &models, model).await?;
         if trial.state() == State::Answered {
             eprintln!("  {name} answers");
-            let context_tokens = models.get(&name).copied().flatten();
+            let Listed { context_tokens, shutdown_date } = models.remove(&name).unwrap_or_default();
+            if let Some(date) = shutdown_date {
+                eprintln!(
+                    "warning: the provider shuts {name} down on {}: change the bot's model by then",
+                    date.escape_debug()
+                );
+            }
             return Ok(Model { provider, key, name, context_tokens });
         }
         ensure!(may_ask, "{}: {}", KEY.option, trial.message);

@@ -27,8 +27,16 @@ const KNOWN: [(&str, &str); 11] = [
 ];
 const ANTHROPIC: &str = "anthropic";
 
-/// The models that a provider lists, each with the size of its context in tokens if that is listed.
-pub type Models = BTreeMap<String, Option<u64>>;
+/// The models that a provider lists, by name.
+pub type Models = BTreeMap<String, Listed>;
+
+/// What a provider's list says about a model.
+#[derive(Default)]
+pub struct Listed {
+    pub context_tokens: Option<u64>,
+    /// The day on which the provider stops serving the model.
+    pub shutdown_date: Option<String>,
+}
 
 /// The `api` and the `url` of a route.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,8 +104,9 @@ impl Provider {
         }
         let listed = |model: &Value| {
             let places = ["/meta/n_ctx", "/max_model_len", "/context_length", "/context_window"];
-            let context = places.iter().find_map(|it| model.pointer(it)?.as_u64());
-            Some((model["id"].as_str()?.to_owned(), context))
+            let context_tokens = places.iter().find_map(|it| model.pointer(it)?.as_u64());
+            let shutdown_date = model["shutdown_date"].as_str().map(str::to_owned);
+            Some((model["id"].as_str()?.to_owned(), Listed { context_tokens, shutdown_date }))
         };
         Ok(answer.json["data"].as_array().into_iter().flatten().filter_map(listed).collect())
     }
