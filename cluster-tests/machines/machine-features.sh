@@ -66,7 +66,7 @@ step_network() {
   cli secret set "$fleet/key" <<<"$provider_key"
   cli fleet update "$fleet" --route main:api=openai,url=https://api.openai.com/v1,secret=key
   for network in all internet local; do
-    create_small "$fleet/$network" command --network $network --model main/gpt-5 -- "${test_agent[@]}" reach
+    create_small "$fleet/$network" command --network $network --model main/gpt-6.1-terra -- "${test_agent[@]}" reach
   done
   reaches "$fleet/all" "$attempts" 'own public private datagram mapped node daemon'
   reaches "$fleet/internet" "$attempts" 'own public'
@@ -76,7 +76,7 @@ step_network() {
   restart_node
   reaches "$fleet/local" "$attempts" own
   says recorded cli agent exec -n "$fleet/local" -- bash -c "$call" \
-    "{\"model\": \"gpt-5\", \"stream\": true, \"messages\": [{\"role\": \"user\", \"content\": \"$fleet\"}]}" ||
+    "{\"model\": \"gpt-6.1-terra\", \"stream\": true, \"messages\": [{\"role\": \"user\", \"content\": \"$fleet\"}]}" ||
     die "an agent with network local does not reach its route"
   provider_got "$fleet"
   cli agent delete "$fleet"/{all,internet,local}
@@ -259,7 +259,7 @@ step_sick() {
   on_all trust_provider
   cli secret set "$fleet/key" <<<"$provider_key"
   cli fleet update "$fleet" --route main:api=openai,url=https://api.openai.com/v1,secret=key
-  create_small "$fleet/diary" command --model main/gpt-5 -- sh
+  create_small "$fleet/diary" command --model main/gpt-6.1-terra -- sh
   falls_sick "$fleet/diary" provider-unreachable "nft 'add table inet test;
     add chain inet test out { type filter hook output priority 0; }; add rule inet test out tcp dport 443 drop'" \
     'nft delete table inet test'

@@ -9,7 +9,7 @@ fleets:
     agents:
       helper:
         runtime: command
-        model: main/gpt-5-mini
+        model: main/gpt-6.1-terra
         files:
           app: {from: app, gitignored: skip}
         setup: |

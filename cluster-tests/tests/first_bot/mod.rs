@@ -7,7 +7,11 @@ mod setup;
 mod terminal;
 mod tutorial;
 
-use std::{fs, os::unix::fs::symlink, process::Child};
+use std::{
+    fs,
+    os::unix::fs::symlink,
+    process::{Child, Command},
+};
 
 use cluster_tests::{Cluster, checkout, nanobots, until};
 
@@ -16,6 +20,11 @@ use self::terminal::Terminal;
 const STAND_INS: &str = "http://10.87.0.254:8086";
 const KEY: &str = "sk-key-of-the-test";
 const TOKEN: &str = "1000:token-of-the-test";
+/// The file with the key and the certificate of the stand-in for OpenAI.
+const IDENTITY: &str = "openai.pem";
+const MAKE_IDENTITY: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
+    -keyout - -subj /CN=stand-in -addext subjectAltName=DNS:api.openai.com \
+    -addext basicConstraints=CA:FALSE";
 
 /// A process that ends with the test.
 struct Process(Child);
@@ -40,8 +49,18 @@ impl Machines {
         let settings = nanobots::install(&cluster).unwrap();
         // The test starts the daemons, and must leave the systemd of its own machine alone.
         symlink("/bin/true", cluster.shared().join("systemctl")).unwrap();
+        let identity = cluster.shared().join(IDENTITY);
+        let made = Command::new("openssl").args(MAKE_IDENTITY.split(' ')).output().unwrap();
+        fs::write(&identity, made.stdout).unwrap();
         let script = checkout("cluster-tests/agents/first-bot.mjs");
-        let args = [script.to_str().unwrap(), "10.87.0.254", "8086", KEY, TOKEN];
+        let args = [
+            script.to_str().unwrap(),
+            "10.87.0.254",
+            "8086",
+            KEY,
+            TOKEN,
+            identity.to_str().unwrap(),
+        ];
         let stand_ins = Process(cluster.spawn_at_switch("node", &args));
         let machines = Self { _stand_ins: stand_ins, cluster, settings };
         machines.await_text("[]");
@@ -50,6 +69,9 @@ impl Machines {
 
     fn install(&self, host: u32) {
         self.cluster.configure(host, &self.settings);
+        // A gateway gets other settings for a route to OpenAI's own name.
+        let names = "127.0.0.1 localhost\n10.87.0.254 api.openai.com\n";
+        fs::write(self.cluster.folder(host, "hosts"), names).unwrap();
     }
 
     /// Types a command into a root shell on a host.
@@ -57,6 +79,7 @@ impl Machines {
         let mut shell = self.cluster.shell_command(host);
         shell.env("FLEET_CLUSTER_TELEGRAM_SERVER", STAND_INS);
         let shared = self.cluster.shared();
+        shell.env("SSL_CERT_FILE", shared.join(IDENTITY));
         let prelude = format!("hostname n{host}; PATH={}:$PATH", shared.display());
         Terminal::open(shell, &format!("{prelude}; {command}"))
     }
@@ -64,7 +87,10 @@ impl Machines {
     /// Plays systemd for a command that makes its host a node.
     fn start_daemon(&mut self, host: u32, terminal: &mut Terminal) {
         terminal.expect("start the daemon with|starting the daemon");
-        self.cluster.start(host);
+        let roots = self.cluster.shared().join(IDENTITY);
+        self.cluster.start_with(host, |daemon| {
+            daemon.env("SSL_CERT_FILE", roots);
+        });
     }
 
     fn read(&self, file: &str) -> String {

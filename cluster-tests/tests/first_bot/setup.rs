@@ -28,9 +28,9 @@ fn answer_badly(machines: &Machines) -> String {
     refused("Provider", &[("opnai", "one of openai")], &format!("{STAND_INS}/public"));
     // This provider notices a wrong key only when a model is called.
     refused("API key", &[("a b", "has a space")], "sk-wrong-of-the-test");
-    refused("Model", &[("?", "gpt-5, gpt-5-mini")], "gpt-5");
+    refused("Model", &[("?", "models: gpt-6.1-terra, llama")], "llama");
     refused("API key", &[], KEY);
-    refused("Model", &[("gpt-9", "refuses a chat")], "gpt-5");
+    refused("Model", &[("gpt-5", "refuses a chat")], "gpt-4.1");
     let personas = [("", "say who"), ("@none.md", "No such file"), ("a\rb", "is one line")];
     refused("Persona", &personas, PERSONA);
     refused("Telegram", &[("1000:wrong-of-the-test", "Unauthorized"), (TOKEN, "polls for")], TOKEN);
@@ -70,6 +70,7 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
     let mut seen = first.ends(130, "refuses this key");
 
     seen += &answer_badly(&machines);
+    assert!(seen.contains("shuts gpt-4.1 down on 2027-01-14"), "{seen}");
     seen += &machines.run(1, SETUP).ends(0, "my/bot is set up");
     machines.await_text("4711: Hello, I am Ida.");
     assert!(!machines.get("texts").contains("13: "), "the stranger has got an answer");
@@ -79,7 +80,7 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
 
     fs::write(machines.cluster.folder(1, "key"), KEY).unwrap();
     let options = format!(
-        "echo {TOKEN} | {SETUP} --provider {STAND_INS}/v1 --key-file key --model gpt-5-mini \
+        "echo {TOKEN} | {SETUP} --provider {STAND_INS}/v1 --key-file key --model gpt-6.1-terra \
          --persona 'You are Max, the cook.' --token-file - --audience everyone"
     );
     machines.run(1, &format!("{options} --replace")).ends(0, "my/bot is set up");
@@ -97,13 +98,16 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
     resumed.answer("Telegram", CTRL_C);
     resumed.ends(130, "another program gets the messages");
 
-    let plain = format!("--provider {STAND_INS}/v1 --key-file - --model gpt-5 --channel none");
+    let plain = "--provider openai --key-file - --model gpt-6.1-terra --channel none";
     let command = format!("{SETUP} plain/bot {plain} --persona 'You are Eva, the clerk.' <key");
     machines.get("tools?refused=yes");
     machines.run(1, &command).ends(1, "take no tools");
     machines.get("tools");
     machines.run(1, &command).ends(0, "try it: fleet-cluster agent send plain/bot Hello");
     machines.run(1, "fleet-cluster agent send plain/bot Hello").ends(0, "Hello, I am Eva.");
+    // Like a fallback, another account cannot read the reasoning of earlier answers.
+    machines.get("account?name=second");
+    machines.run(1, "fleet-cluster agent send plain/bot 'Look around'").ends(0, "SOUL.md");
     let stopped = format!("fleet-cluster agent stop plain/bot; {command}");
     machines.run(1, &stopped).ends(5, "agent start plain/bot");
 }

@@ -1,13 +1,13 @@
 //! Follows each block of the tutorial, from machines without a cluster.
 //!
-//! The test plays apt, systemd and the plug, and answers with the stand-ins' address and secrets.
+//! The test plays apt, systemd and the plug, and answers with the stand-ins' secrets.
 
 use std::time::{Duration, Instant};
 
 use cluster_tests::{Cluster, read_checkout, transcript::masked, until};
 use regex::Regex;
 
-use super::{KEY, Machines, STAND_INS, TOKEN};
+use super::{KEY, Machines, TOKEN};
 
 const GUEST: u32 = 42;
 
@@ -32,12 +32,10 @@ impl Reader {
         let began = Instant::now();
         let mut terminal = self.machines.run(host, command);
         self.machines.start_daemon(host, &mut terminal);
-        let provider = format!("openai={STAND_INS}/v1");
         let questions: Vec<_> = shown.iter().filter_map(|line| line.split_once("):")).collect();
         assert!(questions.len() <= 6);
         for (question, answer) in questions {
             let answer = match question.split(' ').next().unwrap() {
-                "Provider" => &provider,
                 "API" => KEY,
                 "Telegram" => TOKEN,
                 _ => answer.trim(),
@@ -46,7 +44,7 @@ impl Reader {
         }
         let screen = terminal.ends(0, "");
         println!("setup took {:.1?}", began.elapsed());
-        screen.replace(&provider, "openai")
+        screen
     }
 
     fn pull_plug(&mut self, host: u32) {

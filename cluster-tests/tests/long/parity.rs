@@ -1,6 +1,6 @@
 //! A real program sends the provider the same through a route as with a key of its own.
 //!
-//! The agents `f/own` and `f/via` get the same message. `agents/recorder.py` stands in for the
+//! The agents `f/own` and `f/via` get the same message. `provider/recorder.py` stands in for the
 //! provider under the provider's real name, because programs treat other addresses differently.
 //! `agents/parity.py` has the steps inside the agents, and compares the requests.
 
@@ -40,9 +40,8 @@ impl Scene {
         let cluster = cluster.form(1, CALM);
         let folder = cluster.shared();
         fs::copy(checkout(SCRIPT), folder.join("parity.py")).unwrap();
-        let program = read_checkout("cluster-tests/agents/recorder.py");
-        let args = ["-c", &program, folder.to_str().unwrap(), "10.87.0.254", "8086"];
-        let recorder = cluster.spawn_at_switch("python3", &args);
+        let args = [folder.to_str().unwrap(), "10.87.0.254", "8086"];
+        let recorder = cluster.spawn_provider("recorder", &args);
         until(30, "the recorder", || folder.join("requests").exists().then_some(()));
         assert_eq!(cluster.cli_with(&["secret", "set", "f/provider"], KEY).code, 0);
         let scene = Self { runtime, maker, recorder, folder, _installations, cluster };
@@ -165,6 +164,18 @@ fn openclaw_with_openai_and_its_media() {
     scene.step("f/via", "media");
     let paths = ["audio/transcriptions", "audio/speech", "images/generations", "v1/embeddings"];
     assert_has(&scene.take_requests(), &paths);
+}
+
+#[test]
+fn openclaw_with_the_model_of_the_readme() {
+    let readme = read_checkout("README.md");
+    let model = readme.split_whitespace().find(|it| it.starts_with("main/gpt")).unwrap();
+    let scene = Scene::new("openclaw", OPENAI);
+    scene.create("f/via", &json!({}), &["--model", model]);
+    let requests = scene.turn("f/via");
+    assert_has(&requests, &["POST /v1/responses", "\"tools\"", "data:image/", "tokens\": 128000"]);
+    assert!(!requests.contains("\"temperature\""));
+    assert_has(&scene.cluster.ok(&["agent", "send", "f/via", "hello"]), &["recorded"]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::change::Mask;
 
 /// The form of a price in an option.
 const PRICE_FORM: &str = "write ROUTE/MODEL,input=AMOUNT,output=AMOUNT, like \
-    main/gpt-5,input=1.25,output=10; further keys are cached_input, cache_write and call";
+    main/gpt-6.1-terra,input=1,output=5; further keys are cached_input, cache_write and call";
 
 /// Parses a budget in money, and returns the spelling of the API.
 fn cost(text: &str) -> Result<String, InvalidMoney> {
@@ -64,7 +64,7 @@ fn amounts(price: &mut v1::ModelPrice) -> [(&'static str, &mut String); 5] {
     ]
 }
 
-/// Parses a price with its name, like `main/gpt-5,input=1.25,output=10`.
+/// Parses a price with its name, like `main/gpt-6.1-terra,input=1,output=5`.
 pub fn price(text: &str) -> Result<(String, v1::ModelPrice), String> {
     let (name, pairs): (&str, &str) =
         text.split_once(',').filter(|(name, _)| !name.contains('=')).ok_or(PRICE_FORM)?;

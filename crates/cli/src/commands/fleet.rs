@@ -87,7 +87,7 @@ pub struct Definition {
     /// Further limits for calls to models.
     #[command(flatten)]
     quota: QuotaOptions,
-    /// Price of a million tokens, like main/gpt-5,input=1.25,output=10; may be repeated
+    /// Price of a million tokens, like main/gpt-6.1-terra,input=1,output=5; may be repeated
     ///
     /// Further keys are `cached_input`, `cache_write`, and `call` for a price of each call. A name
     /// that ends in * stands for all models that begin alike. The price applies to later calls.

@@ -88,6 +88,18 @@ fn other_servers_get_chat_completions_with_the_known_properties() {
 }
 
 #[test]
+fn nanobot_takes_the_responses_api_only_where_its_tools_need_it() {
+    let api = |url: &str, model: &str, config: Value| {
+        written("nanobot", url, model, &config).0["providers"]["openai"]["api"].clone()
+    };
+    assert_eq!(api(OPENAI, "gpt-6.1-terra", json!({})), json!({"supportedApis": ["responses"]}));
+    assert_eq!(api(OPENAI, "gpt-4.1", json!({})), Value::Null);
+    assert_eq!(api(OTHER, "gpt-6.1-terra", json!({})), Value::Null);
+    let own = json!({"supported_apis": ["chat_completions"]});
+    assert_eq!(api(OPENAI, "gpt-6-luna", json!({"providers": {"openai": {"api": own}}})), own);
+}
+
+#[test]
 fn a_bot_loads_only_the_provider_that_it_uses() {
     let mapped = json!({"plugins": {"allow": ["anthropic", "openai"]}});
     for (url, model) in [(OPENAI, "openai/listed"), (OTHER, "fleet/listed")] {

@@ -53,7 +53,7 @@ pub struct Definition {
     /// Port that other fleets on the agent's node may reach, with 0 for its first; may be repeated
     #[arg(long = "open-port", value_name = "NUMBER")]
     pub open_ports: Vec<u32>,
-    /// A route of the fleet and the provider's name for a model, like main/gpt-5; '' for none
+    /// A route of the fleet and a model of its provider, like main/gpt-6.1-terra; '' for none
     ///
     /// OpenClaw needs no other configuration for the model, and never gets the provider's key.
     #[arg(long, value_name = "ROUTE/MODEL")]

@@ -1,0 +1,25 @@
+"""Fits nanobot's requests to a route, whose provider nanobot cannot see."""
+
+import os
+from typing import Any
+
+from fleet_patch import Function, replaces, require_attributes
+
+MODULE: str = "nanobot.providers.openai_compat_provider"
+PROVIDER: str = f"{MODULE}:OpenAICompatProvider"
+
+
+def apply() -> None:
+    require_attributes(PROVIDER, "_effective_base")
+
+    # GPT-6 refuses `max_tokens`, as GPT-5 does.
+    @replaces(MODULE, "_requires_max_completion_tokens")
+    def has_new_limit(original: Function, model: str) -> bool:
+        return "gpt-6" in model.lower() or bool(original(model))
+
+    # A fallback or another account refuses the encrypted reasoning of earlier answers, and nanobot
+    # does not repeat such a call. So each call carries the plain history.
+    @replaces(PROVIDER, "can_resume_conversation_state")
+    def resumes(original: Function, provider: Any, *args: Any) -> bool:
+        is_route = provider._effective_base == os.environ.get("FLEET_MODEL_URL", "")
+        return not is_route and bool(original(provider, *args))
