@@ -94,6 +94,23 @@ def stored_counts() -> None:
     assert [admission.counts().take(guest) for _ in range(3)] == [True, True, False]
 
 
+def guests_after_reminders() -> None:
+    """Release 0.5.0 noted the sender of jobs as the guest of these sessions."""
+    guests = {
+        "telegram:7:topic:3": "telegram:7",
+        "telegram:-5:topic:3:21": "telegram:21",
+        "slack:C:1700.01:U1": "slack:U1",
+        "discord:9:thread:8:1": "discord:1",
+        "whatsapp:15550100@s.whatsapp.net": "whatsapp:+15550100",
+        "whatsapp:77@lid:15550101": "whatsapp:+15550101",
+        "matrix:!room:a.test:@bo:a.test": "matrix:@bo:a.test",
+        "email:bo@a.test": "mail:bo@a.test",
+    }
+    noted = {key: find("fleet_sessions:guest_id")(key.split(":")[0], "cron") for key in guests}
+    find("fleet_sessions:CONTROLS").write_text(json.dumps({"blocked": [], "taken_over": noted}))
+    assert find("fleet_controls:Controls")().taken_over == guests
+
+
 async def main() -> None:
     os.environ["GATEWAY_BOT"] = json.dumps({"audience": "invited", "guest_messages_per_day": 2})
     shutil.copytree(FIXTURE, Path.home() / ".nanobot/inbox")
@@ -101,6 +118,7 @@ async def main() -> None:
         find("fleet_tuning:apply")(part)
     find("fleet_inbox").opened = find("fleet_questions:Inbox")(None, None)
     stored_counts()
+    guests_after_reminders()
     for scene in (slack, discord, whatsapp, failed_start):
         await scene()
     waiting = [it["sender_id"] for it in find("nanobot.pairing:list_pending")()]

@@ -42,6 +42,11 @@ async function think(request, response) {
   const questions = [...new Set(context.match(/Q\d+\b/g))];
   seen.turns.push(...questions);
   seen.request = request;
+  if (asked.includes(", wait") && !asked.includes("call cron")) {
+    // The turn of such a job ends only if the gateway cancels it.
+    seen.turns.push("waiting");
+    return;
+  }
   await released("model");
   const status = /fail with (\d+)/.exec(asked)?.[1];
   if (status) {
@@ -51,6 +56,8 @@ async function think(request, response) {
   const wish = /call (\w+) on ([\w./]+)/.exec(request.messages.at(-1).content);
   const calls = callsOfEveryTool(request, { sought: "my number", chat: "11" });
   if (wish) calls.push({ name: wish[1], arguments: { path: wish[2] } });
+  const job = /call cron with (\{.*\})/.exec(request.messages.at(-1).content);
+  if (job) calls.push({ name: "cron", arguments: JSON.parse(job[1]) });
   if (calls.length > 0) {
     sendReply(request, { tool: calls }, response);
     return;

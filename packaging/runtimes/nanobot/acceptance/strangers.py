@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import owners
+import reminders
 from gateway import Gateway, expect
 
 PERSONA: str = "You serve the guests of a café."
@@ -170,8 +171,8 @@ def guests(gateway: Gateway) -> None:
         visit.settle()
 
         owners.backdate(gateway, "telegram:-5:21")
-        invited = [str(it) for it in (OWNER, 11, 12, owners.GUEST)]
-        visit.start("invited", invited, ["files"], forget_after_s=3600)
+        invited = [str(it) for it in (OWNER, 11, 12, owners.GUEST, *reminders.GUESTS)]
+        visit.start("invited", invited, ["files", "schedules"], forget_after_s=3600)
         gateway.until("no expired words", lambda: not owners.files_with(gateway, "Q21 recall"))
         gateway.services(customer=12, text="Q51")
         try_admission(visit)
@@ -179,5 +180,6 @@ def guests(gateway: Gateway) -> None:
         for number in range(70, 71 + LIMIT):
             visit.ask(OWNER, f"Q{number}", f"A{number}")
         expect(not {"Q50", "Q51"} & set(gateway.services()["turns"]), "no turn beyond the limit")
+        reminders.try_all(gateway, LIMIT, APOLOGY)
     finally:
         gateway.variables.clear()

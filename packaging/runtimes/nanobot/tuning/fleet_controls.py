@@ -26,12 +26,14 @@ from fleet_sessions import (
     BY_OWNER,
     CONTROLS,
     GUEST,
+    JOB_SENDER,
     Json,
     Refusal,
     Session,
     Sessions,
     guest_id,
     split_guest,
+    true_guest,
 )
 from fleet_store import fingerprint, spawn, warn
 
@@ -63,7 +65,8 @@ class Controls:
         with inbox().store.dropping_if_damaged(CONTROLS):
             stored = json.loads(CONTROLS.read_text())
             self.blocked = set(stored["blocked"])
-            self.taken_over = dict(stored["taken_over"])
+            noted = dict(stored["taken_over"])
+            self.taken_over = {key: true_guest(key, it) for key, it in noted.items()}
 
     async def change(self, blocked: set[str], taken_over: dict[str, str]) -> None:
         """Changes the rules only once the disk has them."""
@@ -158,8 +161,17 @@ async def end_turns(keys: set[str]) -> None:
         await keep_unanswered(message)
 
 
-def open_sessions(guest: str) -> set[str]:
-    return {it.session for it in inbox().questions.values() if sender_of(it.message) == guest}
+async def sessions_of(guest: str) -> set[str]:
+    asking = {it.session for it in inbox().questions.values() if sender_of(it.message) == guest}
+    return asking | {it.key for it in await look(Sessions.of_guest, guest)}
+
+
+async def is_unwanted(message: Any) -> bool:
+    """A turn that a job or another session begins belongs to the guest of its session."""
+    if message.sender_id != JOB_SENDER and message.channel != "system":
+        return controls().silences(message)
+    key = message.session_key
+    return key in controls().taken_over or await look(Sessions.guest_of, key) in controls().blocked
 
 
 async def take_over(request: Json) -> None:
@@ -207,7 +219,7 @@ async def block(request: Json) -> None:
     if channel == "telegram" and not person.isdecimal():
         raise Refusal("refused", "a guest of Telegram has a number, like telegram:4711")
     await controls().change(controls().blocked | {guest}, controls().taken_over)
-    await end_turns(open_sessions(guest))
+    await end_turns(await sessions_of(guest))
     fleet_erasure.end_wait(guest)
 
 
@@ -223,11 +235,16 @@ def is_channel(name: str) -> bool:
 async def erase(request: Json) -> Json:
     guest = request["guest"]
     agent = inbox().agent
-    keys = open_sessions(guest) | {it.key for it in await look(Sessions.of_guest, guest)}
+    keys = await sessions_of(guest)
     if not keys and not is_channel(split_guest(guest)[0]):
         raise Refusal("refused", NO_CHANNEL)
-    await end_turns(keys)
+    count = len(keys)
     everybody: list[Session] = await look(Sessions.of_guest, "")
+    expired = await fleet_erasure.sessions_with_jobs(agent) - {it.key for it in everybody}
+    keys |= {key for key in expired if true_guest(key) == guest}
+    await end_turns(keys)
+    # The end of a turn can store a new session.
+    everybody = await look(Sessions.of_guest, "")
     own = {(it.channel, it.chat) for it in everybody if it.key in keys}
     shared = own & {(it.channel, it.chat) for it in everybody if it.key not in keys}
     inbox().outbox.drop(own - shared)
@@ -237,7 +254,7 @@ async def erase(request: Json) -> Json:
     await controls().end_takeovers(*keys)
     await fleet_erasure.delete(agent, keys)
     await fleet_erasure.scrub(agent)
-    return {"erased": len(keys), "remains": fleet_erasure.remains(bool(shared))}
+    return {"erased": count, "remains": fleet_erasure.remains(bool(shared))}
 
 
 async def forget_batch() -> bool:
@@ -301,15 +318,16 @@ def follow_messages() -> None:
     # Scheduled jobs do not pass the inbox.
     @replaces(AGENT, "_process_message")
     async def process(original: Function, agent: Any, message: Any, *args: Any) -> Any:
-        if fleet_inbox.opened and controls().silences(message):
+        if fleet_inbox.opened and await is_unwanted(message):
             return None
         return await original(agent, message, *args)
 
     @replaces(AGENT, "_remember_session_route")
     def note_route(original: Function, agent: Any, session: Any, message: Any) -> None:
         original(agent, session, message)
-        if KEY in message.metadata:
-            note_guest(session, message)
+        # A job has the metadata of the question that made the job, but another sender.
+        if fleet_inbox.opened and (question := inbox().questions.get(message.metadata.get(KEY))):
+            note_guest(session, question.message)
 
 
 def quieten_telegram() -> None:

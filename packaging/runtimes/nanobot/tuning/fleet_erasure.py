@@ -18,6 +18,8 @@ from fleet_sessions import DATA, Refusal, Sessions, decoded, split_guest, stores
 
 # Exists while the free pages of the store may hold erased words.
 SCRUB_DUE: Path = DATA / "inbox/scrub-due"
+# nanobot keeps the results of jobs in this file until their service takes them.
+JOB_RESULTS: Path = DATA / "delivery/outbox.sqlite3"
 # A record that matches may name a file: an attachment, an image's digest, or a folder of the node.
 MENTIONS_FILE: re.Pattern[str] = re.compile(r"/media/|/message-|[0-9a-f]{64}")
 # With these abilities, the bot can copy a guest's words to places that belong to no session.
@@ -54,8 +56,24 @@ def earlier_files(keys: set[str]) -> list[Path]:
     return found
 
 
+def job_runs(agent: Any) -> dict[Path, str]:
+    """Returns the session of each file in which nanobot has recorded a job's prompt and result."""
+    found: dict[Path, str] = {}
+    for path in agent.cron_service.store_path.parent.glob("runs/*.json"):
+        with suppress(FileNotFoundError, ValueError, KeyError):
+            found[path] = json.loads(path.read_bytes())["session_key"]
+    return found
+
+
+async def sessions_with_jobs(agent: Any) -> set[str]:
+    runs = await asyncio.to_thread(job_runs, agent)
+    jobs = agent.cron_service.list_jobs(include_disabled=True)
+    return set(filter(None, [*runs.values(), *(it.payload.session_key for it in jobs)]))
+
+
 def remove_files(agent: Any, keys: set[str]) -> None:
     paths = attachments(store_of(agent), keys) + earlier_files(keys)
+    paths += [path for path, key in job_runs(agent).items() if key in keys]
     for name in map(find("nanobot.utils.helpers:safe_filename"), keys):
         paths.append(DATA / "webui" / f"{name}.jsonl")
         for workspace in (agent.workspace, agent.workspace / "shared"):
@@ -100,6 +118,11 @@ def remove_jobs(agent: Any, keys: set[str]) -> None:
     for job in agent.cron_service.list_jobs(include_disabled=True):
         if job.payload.session_key in keys:
             agent.cron_service.remove_job(job.id)
+    if JOB_RESULTS.exists() and JOB_RESULTS.stat().st_size:
+        query = "DELETE FROM deliveries WHERE json_extract(payload, '$.delivery.session_key') = ?"
+        with closing(sqlite3.connect(JOB_RESULTS)) as db, db:
+            db.execute("PRAGMA secure_delete=ON")
+            db.executemany(query, [(key,) for key in keys])
 
 
 def end_wait(guest: str) -> None:

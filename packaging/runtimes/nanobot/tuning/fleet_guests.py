@@ -6,6 +6,7 @@ Each way is closed at the one place that all its traffic passes, and by a list o
 |---|---|
 | senders, their limits and their conversations | `fleet_admission` |
 | blocked guests, and conversations that a person has taken over | `fleet_controls` |
+| scheduled jobs | `fleet_jobs` |
 | the prompt, the tools and the memory | `fleet_persona` |
 | commands, and texts on their way to a chat | this file |
 | texts that a channel sends by itself | this file, with one function for each channel |
@@ -18,6 +19,7 @@ from typing import Any
 
 import fleet_admission
 import fleet_controls
+import fleet_jobs
 import fleet_persona
 from fleet_bot import BOT
 from fleet_inbox import MANAGER, OWN_CHANNEL
@@ -123,6 +125,8 @@ def apply() -> None:
     fleet_admission.apply()
     fleet_controls.apply()
     fleet_persona.apply()
+    if BOT.has_guests:
+        fleet_jobs.apply()
     with_channel("telegram", close_telegram)
     with_channel("discord", close_discord)
     with_channel("email", close_mail)

@@ -24,6 +24,8 @@ BY_OWNER: str = "_fleet_owner"
 # The cluster's names for nanobot's channels.
 CHANNEL_NAMES: dict[str, str] = {"email": "mail", "websocket": "api"}
 JOBS: tuple[str, ...] = ("cli", "cron", "dream", "heartbeat", "subagent", "system")
+# The sender of each turn that a scheduled job begins.
+JOB_SENDER: str = "cron"
 # nanobot writes records with these keys for the model, and no guest has seen them.
 HIDING_KEYS: tuple[str, ...] = ("_hidden_history", "_automation_turn", "_recovery_interrupted")
 SESSIONS: str = f"""
@@ -73,6 +75,13 @@ def guess_guest(channel: str, place: str) -> Json:
         chat = parts[0]
         person = parts[-1].partition("@")[0] if channel == "whatsapp" else parts[-1]
     return {"chat": chat, "guest": guest_id(channel, person), "name": "", "route": {}}
+
+
+def true_guest(key: str, noted: str = "") -> str:
+    """Returns a session's guest. Release 0.5.0 noted the sender of jobs in the guest's place."""
+    channel, _, place = key.partition(":")
+    is_known = noted not in ("", guest_id(channel, JOB_SENDER))
+    return noted if is_known else str(guess_guest(channel, place)["guest"])
 
 
 def milliseconds(time: object) -> int:
@@ -133,13 +142,17 @@ class Sessions:
             channel, _, place = key.partition(":")
             if place and channel not in JOBS:
                 it = json.loads(noted) if noted else guess_guest(channel, place)
-                about = (it["chat"], it["guest"], it["name"], it["route"])
+                about = (it["chat"], true_guest(key, it["guest"]), it["name"], it["route"])
                 yield Session(key, milliseconds(updated), channel, *about)
 
     def of_guest(self, guest: str) -> list[Session]:
         """Returns all sessions if `guest` is empty."""
         wanted = guest_id(*split_guest(guest))
         return [it for it in self.select() if not guest or it.guest == wanted]
+
+    def guest_of(self, key: str) -> str:
+        """Also knows the guest of an expired session, because jobs outlast their sessions."""
+        return next((it.guest for it in self.select("AND key = ?", key)), true_guest(key))
 
     def get(self, key: str) -> Session:
         for session in self.select("AND key = ?", key):
