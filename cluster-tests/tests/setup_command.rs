@@ -1,11 +1,14 @@
 //! The setup of an agent runs before its program, and a slow server gets its time.
 
-use std::{fs, thread};
+use std::{fs, path::Path, thread, time::Duration};
 
 use cluster_tests::{CALM, Cluster, Said, host_of, until};
+use fleet_client::{Client, Context};
+use fleet_proto::v1::{WaitForAgentsRequest, wait_service_client::WaitServiceClient};
 
 use crate::{
     backup_target::{create, restic},
+    grants::grant,
     models::{assert_answer, call, shell},
 };
 
@@ -146,11 +149,68 @@ fn output_once_ready(cluster: &Cluster, script: &str) -> String {
 }
 
 #[test]
-fn a_running_setup_holds_no_start_slot() {
+fn a_setup_holds_no_start_slot_and_no_failure_shows_a_secret() {
     let cluster = cluster_with_setup("sleep infinity");
     await_message(&cluster, "f/a", "its setup runs");
     // After 30 s, the queue would free the slot by itself.
     cluster.ok(&["agent", "create", "f/b", "--runtime=exec", "--timeout=20s", "--", "sleep", "1d"]);
+    assert_failures_hide_secrets(&cluster);
+}
+
+/// Lets a setup, a program, a chat and a task fail with a secret in their last line.
+fn assert_failures_hide_secrets(cluster: &Cluster) {
+    // The host quotes a crashed program only after the launcher's exit code.
+    const FAIL: &str = "echo denied $T >&2; exit 125";
+    cluster.ok(&["fleet", "create", "s", "--secret=t"]);
+    assert_said(&cluster.cli_with(&["secret", "set", "s/t"], "swordfish"), 0, "");
+    let create = |name: &str, more: &[&str]| {
+        cluster.ok(&[&["agent", "create", name, "--secret-env=T=t", "--no-wait"], more].concat())
+    };
+    create("s/setup", &["--runtime=command", "--setup", FAIL, "--", "cat"]);
+    create("s/crash", &["--runtime=exec", "--", "sh", "-c", FAIL]);
+    create("s/chat", &["--runtime=command", "--", "sh", "-c", FAIL]);
+    // The runner keeps the last 2,000 bytes, which begin inside the secret.
+    create("s/cut", &["--runtime=command", "--", "sh", "-c", "printf $T%1996s end >&2; false"]);
+    await_message(cluster, "s/setup", "125: denied");
+    await_message(cluster, "s/crash", "125: denied");
+    cluster.wait_ready_anywhere("s/chat", 30);
+    cluster.wait_ready_anywhere("s/cut", 30);
+    let caller = grant(cluster, "app", &["--role", "caller"]);
+    let as_caller = |command: &str| format!("--context {} {command}", caller.display());
+    let wrong: Vec<(String, String)> = [
+        ("agent get s/setup".into(), "denied ***", "fish"),
+        ("agent get s/crash".into(), "denied ***", "fish"),
+        ("agent send s/chat hi".into(), "denied ***", "fish"),
+        ("agent send s/cut hi".into(), "1: end", "fish"),
+        ("task submit s/chat --wait --attempts=1 hi".into(), "denied ***", "fish"),
+        ("events".into(), "denied ***", "fish"),
+        (as_caller("agent get s/setup"), "setup failed", ": denied"),
+        (
+            as_caller("agent list s -o json"),
+            "setup failed",
+            "setup failed with exit code 125: denied",
+        ),
+        (as_caller("agent send s/setup hi"), "setup failed", "denied"),
+    ]
+    .into_iter()
+    .filter_map(|(command, shown, hidden): (String, &str, &str)| {
+        let said: Said = cluster.cli(&command.split(' ').collect::<Vec<&str>>());
+        let text: String = format!("{}{}", said.out, said.err);
+        (!text.contains(shown) || text.contains(hidden)).then_some((command, text))
+    })
+    .collect();
+    let waited: String = cluster.beside(failed_wait(&caller, "fleets/s/agents/setup"));
+    let is_plain: bool = waited.contains("setup failed") && !waited.contains("denied");
+    assert!(wrong.is_empty() && is_plain, "{wrong:#?}\n{waited}");
+}
+
+/// Returns the error of `WaitForAgents` for the grant in a context file.
+async fn failed_wait(file: &Path, agent: &str) -> String {
+    let context = Context::load(file).unwrap();
+    let client = Client::new(&context, &context.identity(file).unwrap(), Duration::ZERO).unwrap();
+    let request = WaitForAgentsRequest { names: vec![agent.into()], ..Default::default() };
+    let waited = fleet_client::call!(client, WaitServiceClient::wait_for_agents, request).await;
+    waited.unwrap_err().message().into()
 }
 
 #[test]

@@ -10,7 +10,7 @@ use fleet_client::wait::{
     Source, Verdict, Visit, Wait, Waiting, into_result, proves_bots, shorten,
 };
 use fleet_control::{auth::caller::Caller, network::waits::WAITED_HEADER, proposer::not_leader};
-use fleet_core::{Rejection, State};
+use fleet_core::{Rejection, State, model::GrantRole};
 use fleet_proto::{
     error::{from_rejection, invalid_field, status},
     resource,
@@ -27,7 +27,7 @@ use futures::{
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use crate::Api;
+use crate::{Api, agent::for_role};
 
 /// Most agents that are read at once, because commands wait while the state is read.
 const READ_MAX: usize = 250;
@@ -39,6 +39,8 @@ struct Leader {
     api: Arc<Api>,
     /// Beginning of a wait in which the models of bots must answer; none for other waits.
     proves_bots_since: Option<Instant>,
+    /// Role of the caller that waits.
+    role: GrantRole,
 }
 
 impl Source for Leader {
@@ -69,7 +71,12 @@ impl Source for Leader {
                     if let Some(agent) = agent.filter(|_| self.proves_bots_since.is_some()) {
                         api.trials().try_bot(state, agent, self.proves_bots_since);
                     }
-                    visit(name, agent.map(|agent| api.show_agent(state, agent)).as_ref())
+                    visit(
+                        name,
+                        agent
+                            .map(|agent| for_role(api.show_agent(state, agent), self.role))
+                            .as_ref(),
+                    )
                 })
             })?;
             tokio::task::yield_now().await;
@@ -166,7 +173,11 @@ impl Service {
             self.api.raft.read(|state| check_purged(state, &purge.name))?;
         }
         let proves = matches!(&wait, Wait::Agents(request) if proves_bots(request));
-        let leader = Leader { api: self.api.clone(), proves_bots_since: proves.then(Instant::now) };
+        let leader = Leader {
+            api: self.api.clone(),
+            proves_bots_since: proves.then(Instant::now),
+            role: caller.role(),
+        };
         let waiting = Waiting::begin(leader, wait).await?;
         Ok(Box::new(Open { api: self.api.clone(), waiting, _slot: slot }))
     }

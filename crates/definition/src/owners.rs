@@ -3,13 +3,13 @@
 //! All exchanges use the address and the login of the table `conversation`.
 
 use fleet_proto::v1::WaitingPerson;
-use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    channels::{DEFAULT_ACCOUNT, one_line},
+    channels::DEFAULT_ACCOUNT,
     conversation::{Exchange, contains},
+    masking::shortened,
 };
 
 /// The table `link` of a runtime definition.
@@ -45,7 +45,7 @@ pub enum Progress {
 /// Returns the text or number at a JSON pointer, on one short line; empty for other values.
 fn text_at(value: &Value, pointer: &str) -> String {
     match value.pointer(pointer) {
-        Some(Value::String(text)) => one_line(text, QUOTE_CHARS_MAX),
+        Some(Value::String(text)) => shortened(text),
         Some(Value::Number(number)) => number.to_string(),
         _ => String::new(),
     }

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use fleet_runner::{Background, Cut, Part, REPLY_CUT, Turn, Usage, contains, has};
+use fleet_runner::{Background, Cut, Part, REPLY_CUT, Turn, Usage, contains, has, whole_words};
 use serde_json::Value;
 
 use crate::{output::QUOTE_BYTES_MAX, progress::Progress};
@@ -65,7 +65,7 @@ impl Events {
         let reasons = turn.failed.iter().filter_map(|part| Some(texts(part, line)?.concat()));
         if let Some(why) = reasons.reduce(|first, next| if first.is_empty() { next } else { first })
         {
-            self.failure = Some(why.chars().take(QUOTE_BYTES_MAX).collect());
+            self.failure = Some(whole_words(&why, QUOTE_BYTES_MAX).into());
         }
         turn.usage.iter().for_each(|source| source.count(line, &mut self.usage));
         if let Some(cut) = &turn.cut {

@@ -190,3 +190,15 @@ pub fn contains(message: &Value, wanted: &Value) -> bool {
         (found, wanted) => found == wanted,
     }
 }
+
+/// Returns whether a text may be cut at this character, which no usual key contains.
+pub fn is_word_gap(character: char) -> bool {
+    !character.is_ascii_graphic() || "\"',".contains(character)
+}
+
+/// Returns at most `chars_max` characters from the start of `text`. Leaves out a word that the
+/// limit cuts, because the host would not recognize half a secret.
+pub fn whole_words(text: &str, chars_max: usize) -> &str {
+    let end = text.char_indices().nth(chars_max);
+    end.map_or(text, |(end, _)| text[..end].trim_end_matches(|it: char| !is_word_gap(it)))
+}

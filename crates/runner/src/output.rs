@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use fleet_runner::{ReplyDetails, Turn};
+use fleet_runner::{ReplyDetails, Turn, is_word_gap};
 use serde_json::Value;
 
 use crate::{
@@ -48,6 +48,8 @@ pub struct Output<'a> {
     line: String,
     /// End of the standard error.
     errors: String,
+    /// True if `errors` lacks the beginning.
+    are_errors_cut: bool,
     spool: Spool,
     /// An error once the spool has refused bytes.
     stored: Result<(), String>,
@@ -67,6 +69,7 @@ impl<'a> Output<'a> {
             bytes: 0,
             line: String::new(),
             errors: String::new(),
+            are_errors_cut: false,
             spool: Spool::new(program.folder(job)),
             stored: Ok(()),
             progress: Progress::new(job),
@@ -121,6 +124,7 @@ impl<'a> Output<'a> {
         self.progress.log(&text);
         self.errors.push_str(&text);
         let excess = self.errors.len().saturating_sub(QUOTE_BYTES_MAX);
+        self.are_errors_cut |= excess > 0;
         let start = (excess..).find(|at| self.errors.is_char_boundary(*at));
         self.errors.drain(..start.unwrap_or(0));
     }
@@ -168,7 +172,10 @@ impl<'a> Output<'a> {
 
     /// Returns the program's words about a failure, which may be empty.
     pub fn last_words(&self) -> &str {
-        self.events.failure.as_deref().filter(|why| !why.is_empty()).unwrap_or(&self.errors).trim()
+        // The host would not recognize half a secret.
+        let errors: &str =
+            self.errors.trim_start_matches(|it: char| self.are_errors_cut && !is_word_gap(it));
+        self.events.failure.as_deref().filter(|why| !why.is_empty()).unwrap_or(errors).trim()
     }
 
     /// Returns whether the program says that it no longer has the session.

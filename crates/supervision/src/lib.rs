@@ -46,5 +46,8 @@ pub mod starts;
 pub use life::{Action, Event, Exit, Fault, HINDERED, Life, Past, SetupRun, State};
 pub use policy::Policy;
 
+/// Beginning of the message about a failed setup. The setup's output follows the next colon.
+pub const SETUP_FAILED: &str = "its setup failed with";
+
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,8 @@
 use std::ops::Bound;
 
 use fleet_control::{auth::caller::Caller, leader::HostView};
-use fleet_core::{Agent, Rejection, State, scheduler::condition::Condition};
+use fleet_core::{Agent, Rejection, State, model::GrantRole, scheduler::condition::Condition};
+use fleet_definition::masking::without_setup_output;
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
@@ -66,6 +67,17 @@ fn note_move(shown: &mut v1::Agent) {
         "" => format!("moves to {to}"),
         more => format!("moves to {to}; {more}"),
     };
+}
+
+/// Removes the output of a failed setup for the role caller.
+pub(crate) fn for_role(mut shown: v1::Agent, role: GrantRole) -> v1::Agent {
+    if role == GrantRole::Caller {
+        let of_condition = shown.condition.iter_mut().map(|it| &mut it.message);
+        for message in of_condition.chain([&mut shown.state_message]) {
+            *message = without_setup_output(message).to_owned();
+        }
+    }
+    shown
 }
 
 impl Api {
@@ -149,7 +161,7 @@ impl Api {
                 && (filter.states.is_empty()
                     || filter.states.contains(&self.observed.state(state, agent)));
             if is_asked_for {
-                page.fill([self.show_agent(state, agent)]);
+                page.fill([for_role(self.show_agent(state, agent), filter.caller.role())]);
                 if page.has_more() {
                     return None;
                 }

@@ -58,7 +58,7 @@ use prost::Name;
 use tonic::{Request, Response, Status};
 
 use self::logs::Logs;
-pub(super) use self::{environment::check_variable_count, versions::check_version};
+pub(super) use self::{environment::check_variable_count, list::for_role, versions::check_version};
 use super::Api;
 
 impl Api {
@@ -181,8 +181,9 @@ impl AgentService for Api {
         &self,
         request: Request<GetAgentRequest>,
     ) -> Result<Response<GetAgentResponse>, Status> {
+        let role = Caller::of(&request)?.role();
         let id = resource::parse_agent("name", &request.into_inner().name)?;
-        Ok(Response::new(GetAgentResponse { agent: Some(self.agent(id).await?) }))
+        Ok(Response::new(GetAgentResponse { agent: Some(for_role(self.agent(id).await?, role)) }))
     }
 
     async fn list_agents(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use fleet_definition::{
     conversation::{Conversation, Exchange},
+    masking::quote,
     template::Variables,
 };
 use fleet_proto::{
@@ -157,7 +158,8 @@ impl Host {
             if definition.turn.is_some() { MESSAGE_SECONDS_MAX.into() } else { "".into() };
         let variables = variables.with_json("seconds_max", seconds_max);
         let logged_in = LoggedIn::new(conversation, exchange, &add(variables)).await;
-        let logged_in = logged_in.map_err(|why| self.away(&id, &why))?;
+        let logged_in =
+            logged_in.map_err(|why| self.away(&id, &quote(&why, &target.assignment)))?;
         let barrier: Option<CopyBarrier> = (!matches!(kind, Kind::ListTools))
             .then(|| CopyBarrier::new(self, &id, &target.assignment));
         let is_repeatable: bool = conversation.is_repeatable();

@@ -246,7 +246,8 @@ impl Delivery {
             .with_json("log", true.into())
             .with_json("seconds_max", (self.request.seconds_max + MARGIN_SECONDS).into());
         let logged_in = LoggedIn::new(conversation, message, &variables).await;
-        let logged_in = logged_in.map_err(Unanswered::NotNow)?;
+        let logged_in =
+            logged_in.map_err(|why| Unanswered::NotNow(why).masked(&target.assignment))?;
         self.open_turn(definition)?;
         let had_acted = self.may_have_acted.swap(true, Ordering::Relaxed);
         let observed = self.host.observed();

@@ -41,7 +41,9 @@ pub use acknowledgement::CopyBarrier;
 pub use attempts::Attempts;
 pub use command::Running;
 pub use connect::Connection;
-use fleet_definition::{definition::Definition, template::Variables};
+use fleet_definition::{
+    definition::Definition, masking::without_setup_output, template::Variables,
+};
 use fleet_proto::{convert::api::home, error::status, host::Assignment, v1::agent::State};
 use fleet_types::AgentId;
 use futures::Stream;
@@ -76,7 +78,7 @@ pub fn refused(code: Code, reason: &str, id: &AgentId, why: &str) -> Status {
 impl Host {
     /// Returns the status for an agent that this node cannot reach now.
     fn away(&self, id: &AgentId, why: &str) -> Status {
-        let node = &self.node().node_name;
+        let (node, why) = (&self.node().node_name, without_setup_output(why));
         refused(Code::Unavailable, "AGENT_AWAY", id, &format!("does not answer on {node}: {why}"))
     }
 
@@ -127,7 +129,7 @@ impl Host {
         if let Some(seen) = seen.as_ref().filter(|it| it.revision == assignment.revision)
             && seen.state() == State::CrashLooping
         {
-            return Err(self.parked(id, &seen.message));
+            return Err(self.parked(id, without_setup_output(&seen.message)));
         }
         let (pid, message) =
             seen.map_or((0, String::new()), |seen| (seen.pid, seen.message.clone()));

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use fleet_definition::{
-    channels::{DEFAULT_ACCOUNT, one_line},
+    channels::DEFAULT_ACCOUNT,
     conversation::{Conversation, Exchange},
     definition::Definition,
+    masking::quote,
     owners::{Link, Persons, Progress},
     template::Variables,
 };
@@ -16,7 +17,7 @@ use fleet_proto::{
         agent::State, link_channel_response::Part,
     },
 };
-use fleet_types::{AgentId, limits::QUOTE_CHARS_MAX};
+use fleet_types::AgentId;
 use serde_json::Value;
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
@@ -98,15 +99,16 @@ impl Dialog {
 
     /// Carries out an exchange, and returns the values of the reply.
     async fn ask(&self, exchange: &Exchange) -> Result<Vec<Value>, Status> {
+        let quoted = |why: &str| -> String { quote(why, &self.target.assignment) };
         let logged_in: LoggedIn = LoggedIn::new(&self.conversation, exchange, &self.variables)
             .await
-            .map_err(|why| self.host.away(&self.target.id, &why))?;
+            .map_err(|why| self.host.away(&self.target.id, &quoted(&why)))?;
         match timeout_at(self.deadline, logged_in.run(|_| async {})).await {
             Ok(Ok(values)) => Ok(values),
             Ok(Err(Unanswered::Refused(why) | Unanswered::NotNow(why))) => {
-                Err(self.refusal(&format!("refused: {}", one_line(&why, QUOTE_CHARS_MAX))))
+                Err(self.refusal(&format!("refused: {}", quoted(&why))))
             }
-            Ok(Err(Unanswered::Lost(why))) => Err(self.lost(&why)),
+            Ok(Err(Unanswered::Lost(why))) => Err(self.lost(&quoted(&why))),
             Err(_) => Err(self.lost("the time is over")),
         }
     }
@@ -133,6 +135,7 @@ impl Dialog {
                 Progress::Code(image) => image,
                 Progress::Linked(words) => return self.await_copy().await.map(|()| words),
                 Progress::Failed(words) => {
+                    let words: String = quote(&words, &self.target.assignment);
                     return Err(self.refusal(&format!("has linked no account: {words}")));
                 }
             };

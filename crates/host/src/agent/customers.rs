@@ -18,11 +18,12 @@ use std::{
 use fleet_core::scheduler::condition::SILENCE_MAX_MS;
 use fleet_definition::{
     channel_log::LoggedStates,
-    channels::{CHANNELS_MAX, Channels, one_line},
+    channels::{CHANNELS_MAX, Channels},
     conversation::Conversation,
     definition::Probe,
     directives::{Directives, TestMessage},
     launch_plan::{block, overlay},
+    masking::shortened,
     template::Variables,
 };
 use fleet_proto::{
@@ -31,7 +32,6 @@ use fleet_proto::{
     v1::{ChannelStatus, channel_status::State as ChannelState},
 };
 use fleet_supervision::{Event, State};
-use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -205,7 +205,7 @@ async fn send_test(
                 Ok(texts) => break texts.iter().map(as_text).collect::<Vec<_>>().join(" "),
                 Err(Unanswered::NotNow(_)) => {}
                 Err(Unanswered::Lost(why) | Unanswered::Refused(why)) => {
-                    let why = one_line(&why, QUOTE_CHARS_MAX);
+                    let why = shortened(&why);
                     return Err(format!("it does not answer the test message: {why}"));
                 }
             }
@@ -216,7 +216,7 @@ async fn send_test(
         return Err("its reply to the test message is empty".into());
     }
     if !reply.to_lowercase().contains(&test.reply.to_lowercase()) {
-        let reply = one_line(&reply, QUOTE_CHARS_MAX);
+        let reply = shortened(&reply);
         return Err(format!("its reply to the test message lacks {:?}: {reply}", test.reply));
     }
     Ok(())

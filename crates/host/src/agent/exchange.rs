@@ -4,15 +4,13 @@ use std::{collections::BTreeMap, future::Future, time::Duration};
 
 pub(crate) use fleet_definition::reply::as_text;
 use fleet_definition::{
-    channels::one_line,
     conversation::{Conversation, Exchange, ReplyDetails, Transport},
     definition::Step,
-    masking::without_secrets,
+    masking::{shortened, without_secrets},
     reply::{Progress, Reply},
     template::Variables,
 };
 use fleet_proto::host::Assignment;
-use fleet_types::limits::QUOTE_CHARS_MAX;
 use futures::SinkExt;
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
@@ -183,7 +181,7 @@ impl<F: Future<Output = ()>, D: FnMut(String) -> F> Running<'_, D> {
             let json: Value = serde_json::from_str(&body).unwrap_or_default();
             let named: Option<&Value> =
                 self.exchange.failed.iter().find_map(|it| it.find(&json)?.pop());
-            let why: String = one_line(&named.map_or(body, as_text), QUOTE_CHARS_MAX);
+            let why: String = shortened(&named.map_or(body, as_text));
             return Err(self.refusal(format!("HTTP status {status}: {why}")));
         }
         let is_whole: bool = !answer.is_stream();

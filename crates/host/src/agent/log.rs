@@ -4,6 +4,7 @@
 
 use std::{fs::File, time::Duration};
 
+use fleet_definition::masking::quote;
 use fleet_home::room::available;
 use fleet_process::LogFile;
 use fleet_supervision::{Event, State};
@@ -13,7 +14,7 @@ use crate::{
     agent::{Task, YOUNG_MAX, update::ANSWER_POLL},
     node::{
         FULL_PASS_PAUSE,
-        log_watch::{line_with, line_with_all, quote, words_in},
+        log_watch::{line_with, line_with_all, words_in},
     },
 };
 
@@ -119,12 +120,13 @@ impl Task {
         let new: String = self.log_watch.new_lines(&self.log)?;
         self.hear(&plan, &new);
         self.read_channel_lines(&new);
-        if let Some(line) = line_with(&new, &plan.double_run).map(quote) {
+        if let Some(line) = line_with(&new, &plan.double_run) {
+            let line: String = quote(line, &self.assignment);
             let (generation, node) = (self.assignment.generation, &self.node.context.node_name);
             tracing::error!(agent = %self.id, generation, %node, line, "another copy is live");
             self.double_run = line;
         }
-        line_with_all(&new, &plan.stuck).map(words_in)
+        line_with_all(&new, &plan.stuck).map(|line| words_in(line, &self.assignment))
     }
 }
 

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_definition::launch_plan::{Preflight, Refusal};
 use fleet_home::VERSION_FILE;
 use fleet_process::{Group, LaunchSpec, LogFile};
+use fleet_proto::host::Assignment;
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{Fault, starts::Timeout};
 
@@ -39,7 +40,7 @@ async fn time_out(group: &Group, timeout: Duration) -> Timeout {
 pub(super) async fn run(
     class: &Arc<ClassContext>,
     homes: &NodeHomes,
-    key: &StartKey,
+    (key, assignment): (&StartKey, &Assignment),
     launch: &LaunchSpec,
     preflight: Preflight,
     log: &LogFile,
@@ -67,8 +68,10 @@ pub(super) async fn run(
         // The guard has ended, and with it the lease.
         Ok(_) if !child.was_told_of() => Err(refused("its check was killed".into(), Fault::Node)),
         Ok(_) => {
-            let why =
-                format!("version {version} refuses the state of the agent: {}", last_words(log));
+            let why = format!(
+                "version {version} refuses the state of the agent: {}",
+                last_words(log, assignment)
+            );
             Err(refused(why, Fault::Lasting))
         }
         Err(Timeout::Starved) => {

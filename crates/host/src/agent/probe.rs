@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, io, time::Duration};
 use fleet_definition::{
     conversation::contains,
     definition::{Probe, ProbeKind, Step},
+    masking::shortened,
 };
-use fleet_types::{PortBlock, limits};
+use fleet_types::PortBlock;
 use futures::{SinkExt, StreamExt};
 use serde_json::Value;
 use socket2::{SockRef, TcpKeepalive};
@@ -58,7 +59,7 @@ pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String
     };
     match tokio::time::timeout(limit, probing).await {
         // The text may come from the agent, so limit its length.
-        Ok(result) => result.map_err(|why| why.chars().take(limits::QUOTE_CHARS_MAX).collect()),
+        Ok(result) => result.map_err(|why| shortened(&why)),
         Err(_) => Err(format!("no answer within {} ms", limit.as_millis())),
     }
 }

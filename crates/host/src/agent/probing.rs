@@ -6,6 +6,7 @@ use fleet_definition::{
     definition::{Probe, ProbeKind},
     idle::IdleMode,
     launch_plan::block,
+    masking::quote,
 };
 use fleet_process::{Child, runs_program};
 use fleet_supervision::{
@@ -135,7 +136,7 @@ impl Task {
         let pid = self.child.as_ref().filter(|_| is_excused).map(Child::pid);
         let unprobed: Option<u32> =
             self.child.as_ref().filter(|_| probe.kind == ProbeKind::None).map(Child::pid);
-        let rest = self.idling.rest.clone();
+        let (rest, assignment) = (self.idling.rest.clone(), self.assignment.clone());
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             // A probe would only add to the work of an agent that waits for its turn.
@@ -149,7 +150,7 @@ impl Task {
                 return Some(Err(why));
             }
             let before = pid.and_then(delays);
-            let answer = probe::ask(&probe, block).await;
+            let answer = probe::ask(&probe, block).await.map_err(|why| quote(&why, &assignment));
             let after = pid.filter(|_| answer.is_err()).and_then(delays);
             let was_delayed = before.zip(after).is_some_and(|(before, after)| {
                 after.0 > before.0 + Duration::from_millis(probe.timeout_ms / 2)

@@ -150,7 +150,7 @@ impl Task {
             Err(code) => Exit::Code(code),
         };
         Some(match self.life.state() {
-            State::SettingUp => super::setup::ended(exit, &self.log),
+            State::SettingUp => super::setup::ended(exit, &self.log, &self.assignment),
             _ => Event::Exited(exit),
         })
     }

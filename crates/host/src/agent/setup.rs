@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use fleet_definition::{
     launch_plan::{Prepared, Refusal},
+    masking::masked,
     versions::Installed,
 };
 use fleet_process::{HomeFolder, LogFile};
@@ -109,7 +110,7 @@ pub(super) fn prepare(
 }
 
 /// Returns the event for the end of a setup. A failure quotes the setup's last output.
-pub(super) fn ended(exit: Exit, log: &LogFile) -> Event {
+pub(super) fn ended(exit: Exit, log: &LogFile, assignment: &Assignment) -> Event {
     if !matches!(exit, Exit::Code(1..)) {
         return Event::Exited(exit);
     }
@@ -117,7 +118,9 @@ pub(super) fn ended(exit: Exit, log: &LogFile) -> Event {
     let tail = String::from_utf8_lossy(&tail);
     match tail.lines().rfind(|line| !line.trim().is_empty()) {
         Some(line) if !line.starts_with(SCRIPT_NAME) => {
-            Event::SetupFailed { why: format!("{exit}: {}", words_in(line)) }
+            // A setup may also print a key that it has fetched, or that was replaced meanwhile.
+            let words: String = masked(&words_in(line, assignment), assignment);
+            Event::SetupFailed { why: format!("{exit}: {words}") }
         }
         _ => Event::Exited(exit),
     }

@@ -85,7 +85,7 @@ impl Talk {
                 Ok(reply) => break reply,
                 // An agent whose answer was lost may be suspended, and nobody else would resume it.
                 Err(Unanswered::Lost(_)) if attempts < ATTEMPTS_MAX => {}
-                Err(unanswered) => return Err(unanswered),
+                Err(unanswered) => return Err(unanswered.masked(&self.assignment)),
             }
         };
         Ok(reply.into_iter().next().unwrap_or_default())

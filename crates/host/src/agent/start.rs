@@ -267,7 +267,8 @@ pub(crate) async fn launch(
         confine(&class, &key, &group, limited, &plan, &mut launch)?;
         limit_network(&node, &given, &group, renewed)?;
         limit_swap(&node, &class, &key.agent, &given, &plan)?;
-        preflight::run(&class, &node.homes, &key, &launch, preflight, &log, &group).await?;
+        preflight::run(&class, &node.homes, (&key, &given), &launch, preflight, &log, &group)
+            .await?;
         group.renew().map_err(|e| of_node(format!("making its control group: {e}")))?;
         limited = None;
     }
@@ -341,6 +342,7 @@ pub(super) async fn write_files(
 ) -> Result<bool, String> {
     let Start { id, assignment, repair, group, log, used_version, .. } = start;
     let key = StartKey::of_helper(&id, &assignment);
+    let given = assignment.clone();
     let preparing = until_lease_ends(&class, move || {
         let installed = node.installed(&id, &assignment, used_version)?;
         node.context.prepare(&id, &assignment, &installed, repair)
@@ -357,7 +359,7 @@ pub(super) async fn write_files(
     match exit {
         Err(0) => Ok(prepared.has_same_config),
         _ => {
-            let last = last_words(&log);
+            let last = last_words(&log, &given);
             Err(format!("its configuration could not be written: {last}"))
         }
     }

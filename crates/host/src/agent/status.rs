@@ -1,6 +1,9 @@
 //! Reports the state of an agent to the leader, in words that its owner understands.
 
-use fleet_definition::versions::NONE;
+use fleet_definition::{
+    masking::{masked, without_secrets},
+    versions::NONE,
+};
 use fleet_process::{Child, LAUNCH_FAILED};
 use fleet_proto::{
     host::{Observation, observation::Update},
@@ -70,12 +73,12 @@ impl Task {
             gone,
             has_not_arrived: gone && self.node.homes.is_awaited(&self.id, &self.assignment),
             update: update.into(),
-            refusal,
+            refusal: without_secrets(&refusal, &self.assignment),
             channels: self.customers.channels(),
             missing_tuning: self.missing_tuning(),
             model_properties: self.model_properties(),
             own_config_keys: self.edits.keys.clone(),
-            config_notice: self.edits.notice.clone(),
+            config_notice: without_secrets(&self.edits.notice, &self.assignment),
             is_unresponsive: state == Reported::Ready && self.customers.is_unresponsive(),
             // `report` adds these fields.
             is_in_chat: false,
@@ -109,6 +112,12 @@ impl Task {
         if !message.contains(&failed) && message != HINDERED {
             return message;
         }
-        format!("{message}: {}", last_words(&self.log))
+        // The line may outlast the secrets that it holds: a stop removes them, and a change
+        // replaces them.
+        let assignment = &self.assignment;
+        if assignment.secrets.is_some() && self.node.secrets.missing(assignment.uid).is_some() {
+            return message;
+        }
+        format!("{message}: {}", masked(&last_words(&self.log, assignment), assignment))
     }
 }

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_definition::{
     directives,
     launch_plan::{Plan, Surroundings, block, overlay},
+    masking::quote,
 };
 use fleet_proto::host::{Assignment, observation::Update};
 use fleet_supervision::State;
@@ -231,9 +232,9 @@ impl Task {
                         break;
                     }
                 }
-                let result = result
-                    .map(|()| false)
-                    .map_err(|why| format!("its secrets were not read again: {why}"));
+                let result = result.map(|()| false).map_err(|why| {
+                    format!("its secrets were not read again: {}", quote(&why, &from))
+                });
                 Updated { part, from, result }
             }));
             return;
@@ -341,12 +342,12 @@ impl Task {
             && let Some(update) = self.update.as_mut().filter(|it| it.stage != Stage::Settled)
         {
             if !update.pause() {
-                update.refuse(words_in(line));
+                update.refuse(words_in(line, &self.assignment));
                 self.given.forget();
             }
             return;
         }
-        let refusal = line_with(new, &plan.refused).map(words_in);
+        let refusal = line_with(new, &plan.refused).map(|line| words_in(line, &self.assignment));
         let is_refused = refusal.is_some();
         match refusal {
             Some(words) if plan.shared_file.is_some() => self.edits.examine(words),

@@ -2,8 +2,9 @@
 
 use std::{fs, os::unix::fs::MetadataExt, time::Duration};
 
+use fleet_definition::masking::quote;
 use fleet_process::{LogFile, READ_BYTES_MAX, read_from};
-use fleet_types::limits;
+use fleet_proto::host::Assignment;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -104,22 +105,17 @@ pub(crate) fn line_with_all<'a>(lines: &'a str, entries: &[Vec<String>]) -> Opti
     lines.lines().find(|line| entries.iter().any(|texts| fits(line, texts)))
 }
 
-/// Returns the beginning of a text that an agent has written.
-pub(crate) fn quote(text: &str) -> String {
-    text.chars().take(limits::QUOTE_CHARS_MAX).collect()
-}
-
 /// Returns what the last line of a log says to people.
-pub(crate) fn last_words(log: &LogFile) -> String {
+pub(crate) fn last_words(log: &LogFile, assignment: &Assignment) -> String {
     let last = log.tail(1).map(|(bytes, _)| bytes).unwrap_or_default();
-    words_in(&String::from_utf8_lossy(&last))
+    words_in(&String::from_utf8_lossy(&last), assignment)
 }
 
 /// Returns what a line of a log says to people. Lines of some agents are JSON with a `message`.
-pub(crate) fn words_in(line: &str) -> String {
+pub(crate) fn words_in(line: &str, assignment: &Assignment) -> String {
     let json: Option<Value> = serde_json::from_str(line).ok();
     let message = json.as_ref().and_then(|json| json.get("message")?.as_str());
-    quote(message.unwrap_or(line).trim())
+    quote(message.unwrap_or(line).trim(), assignment)
 }
 
 #[cfg(test)]
@@ -129,14 +125,14 @@ mod tests {
 
     /// Returns the first new line that contains one of `texts`.
     fn search(watch: &mut LogWatch, log: &LogFile, texts: &[String]) -> Option<String> {
-        line_with(&watch.new_lines(log)?, texts).map(quote)
+        line_with(&watch.new_lines(log)?, texts).map(String::from)
     }
 
     #[test]
     fn the_message_of_a_json_line_is_quoted() {
         let line = r#"{"time": "now", "level": "warn", "message": "config reload skipped: a.b"}"#;
-        assert_eq!(words_in(line), "config reload skipped: a.b");
-        assert_eq!(words_in("{plain text} \n"), "{plain text}");
+        assert_eq!(words_in(line, &Assignment::default()), "config reload skipped: a.b");
+        assert_eq!(words_in("{plain text} \n", &Assignment::default()), "{plain text}");
     }
 
     #[test]

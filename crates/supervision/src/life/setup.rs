@@ -11,6 +11,7 @@
 use alloc::{format, vec::Vec};
 
 use super::{Action, Exit, HINDERED, Life, Next, State};
+use crate::SETUP_FAILED;
 
 /// One run of an agent's setup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +66,7 @@ impl Life {
 
     pub(super) fn on_setup_failed(&mut self, why: &str, now_ms: u64, actions: &mut Vec<Action>) {
         if self.state == State::SettingUp {
-            self.message = format!("its setup failed with {why}");
+            self.message = format!("{SETUP_FAILED} {why}");
             let next = self.after_failed_setup();
             self.empty(next, now_ms, actions);
         }
