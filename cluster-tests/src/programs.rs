@@ -3,7 +3,7 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::{Child, Command, Stdio},
     sync::OnceLock,
 };
 
@@ -84,6 +84,15 @@ impl Cluster {
             fs::rename(new, folder.join(program)).unwrap();
         }
         self.set_program(number, &folder.join("fleet-cluster"));
+    }
+
+    /// Starts a program of `agents/provider` beside the hosts.
+    pub fn spawn_provider(&self, name: &str, args: &[&str]) -> Child {
+        let program: PathBuf = checkout(&format!("cluster-tests/agents/provider/{name}.py"));
+        self.spawn_at_switch(
+            "/usr/bin/python3",
+            &[&["-BS", program.to_str().unwrap()], args].concat(),
+        )
     }
 
     /// Lets a host run the `fleet-cluster` at another path from now on.

@@ -24,7 +24,8 @@ pub struct World {
 impl World {
     /// Starts the servers. Certificates last for `life_s` seconds.
     pub fn start(cluster: Cluster, life_s: u32) -> Self {
-        let tools = Command::new(checkout("cluster-tests/tools/install-domain-tools")).output().unwrap();
+        let tools =
+            Command::new(checkout("cluster-tests/tools/install-domain-tools")).output().unwrap();
         assert!(tools.status.success(), "{tools:?}");
         let folder = cluster.shared();
         let made = rcgen::generate_simple_self_signed(["10.87.0.254".to_owned()]).unwrap();

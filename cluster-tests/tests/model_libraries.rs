@@ -105,8 +105,8 @@ fn the_official_libraries_are_served_and_counted() {
           -addext subjectAltName=IP:10.87.0.254 -addext basicConstraints=CA:FALSE";
     let made = Command::new("sh").args(["-c", certify]).current_dir(&folder).output().unwrap();
     assert!(made.status.success(), "{made:?}");
-    let (program, path) = (&source("providers.py"), folder.to_str().unwrap());
-    let _server = Server(cluster.spawn_at_switch("python3", &["-c", program, path, "8443"]));
+    let path = folder.to_str().unwrap();
+    let _server = Server(cluster.spawn_provider("strict", &[path, "8443"]));
     until(30, "the providers", || folder.join("ready").exists().then_some(()));
     let common = format!("secret=provider,ca_file={path}/ca.pem,url=https://10.87.0.254:8443");
     let mut routes = vec![format!("azure:api=openai,{common}/openai")];

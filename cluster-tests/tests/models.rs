@@ -13,9 +13,8 @@ pub const KEY: &str = "sk-UHJvdmlkZXJLZXlPZlRlc3Rz";
 pub const URL: &str = "http://10.87.0.254:8086";
 /// Path of a call in the format of OpenAI, below the agent's entry.
 const CHAT: &str = "main/chat/completions";
-const PROGRAM: &str = include_str!("../agents/provider.py");
 
-/// The provider of `agents/provider.py`, which runs beside the hosts.
+/// The provider of `agents/provider/by_name.py`, which runs beside the hosts.
 pub struct Provider {
     process: Child,
     calls: PathBuf,
@@ -26,8 +25,8 @@ impl Provider {
         // The calls have the key, so their file lies where no agent can read it.
         let calls = cluster.context().with_file_name("provider").join("calls");
         nix::unistd::mkdir(calls.parent().unwrap(), nix::sys::stat::Mode::S_IRWXU).unwrap();
-        let args = ["-c", PROGRAM, calls.to_str().unwrap(), "8086"];
-        let process = cluster.spawn_at_switch("python3", &args);
+        let args = [calls.to_str().unwrap(), "8086"];
+        let process = cluster.spawn_provider("by_name", &args);
         let ask = ["--silent", "--noproxy", "*", URL];
         until(30, "the provider", || {
             cluster.spawn_at_switch("curl", &ask).wait().unwrap().success().then_some(())
@@ -260,11 +259,13 @@ fn a_route_follows_its_agent_to_another_node() {
     cluster.ok(&["fleet", "create", "f", "--route", "main:api=openai,agent=models/proxy"]);
     cluster.ok(&["fleet", "create", "models"]);
     cluster.create_sleeper("f/a");
-    let script = r#"exec python3 -c "$0" calls "$PORT_BASE""#;
-    let (start, end) = PROGRAM.split_at(PROGRAM.len() / 2);
-    let script = script.replace("$0", "$0$1");
+    for file in ["by_name.py", "wire.py"] {
+        let source = cluster_tests::read_checkout(&format!("cluster-tests/agents/provider/{file}"));
+        fs::write(cluster.shared().join(file), source).unwrap();
+    }
+    let script = format!("exec python3 {}/by_name.py calls $PORT_BASE", cluster.shared().display());
     let create = ["agent", "create", "models/proxy", "--runtime", "exec", "--"];
-    cluster.ok(&[&create[..], &["/bin/sh", "-c", &script, start, end]].concat());
+    cluster.ok(&[&create[..], &["/bin/sh", "-c", &script]].concat());
     let wait_answer = |cluster: &Cluster| {
         until(30, "an answer of the proxy", || {
             call(cluster, "f/a", CHAT, "m", true).out.contains("hello from m").then_some(())

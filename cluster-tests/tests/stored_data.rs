@@ -306,8 +306,7 @@ fn assert_tasks(cluster: &Cluster, stored: &TempDir) {
 /// Starts a provider at the address of the stored routes. The provider writes the file `calls`.
 fn start_provider(cluster: &Cluster, stored: &TempDir) -> Running {
     let file = stored.path().join("calls");
-    let program = ["-c", include_str!("../agents/provider.py"), file.to_str().unwrap(), "8099"];
-    let provider = Running(cluster.spawn_at_switch("python3", &program));
+    let provider = Running(cluster.spawn_provider("by_name", &[file.to_str().unwrap(), "8099"]));
     until(30, "the provider", || {
         let ask = ["curl", "--silent", "--noproxy", "*", "http://10.86.0.254:8099"];
         at_switch(cluster, &ask).contains("data").then_some(())

@@ -129,7 +129,7 @@ fn apply_review_without_models(cluster: &Cluster) {
 }
 
 /// Follows the steps of `examples/review.yaml`. The coder gets the commands of its prompt as an
-/// order for `agents/tool_model.py`.
+/// order for `agents/provider/tools.py`.
 fn the_review_gives_a_patch_that_applies(cluster: &Cluster) {
     let example = cluster_tests::read_checkout("examples/review.yaml");
     let steps = example.split_once("# Then").unwrap().1.lines();

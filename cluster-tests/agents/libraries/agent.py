@@ -1,4 +1,4 @@
-"""Calls `providers.py` through routes, with the official libraries. No library repeats a call."""
+"""Calls `provider/strict.py` through routes, with the official libraries. No library repeats a call."""
 
 import base64
 import itertools

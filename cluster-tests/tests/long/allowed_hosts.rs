@@ -168,8 +168,7 @@ fn nanobot_answers_on_telegram_and_whatsapp() {
 #[test]
 fn the_shells_of_claude_code_and_of_the_gateways_use_the_proxy() {
     let scene = Scene::new();
-    let program = include_str!("../../agents/tool_model.py");
-    let mut model = scene.cluster.spawn_at_switch("python3", &["-c", program, "8086"]);
+    let mut model = scene.cluster.spawn_provider("tools", &["8086"]);
     let ask = "curl -s --noproxy '*' http://10.87.0.254:8086";
     until(30, "the model", || (scene.cluster.shell(1, ask).code == 0).then_some(()));
     let curl = format!("curl -sS --cacert {}/roots.pem", scene.cluster.shared().display());

@@ -1,6 +1,6 @@
 //! The real command-line programs work with a fake model, alone and as `examples/review.yaml`.
 //!
-//! `FLEET_RUNTIMES` names the folder with their installations, which `scripts/test --long` makes.
+//! `FLEET_RUNTIMES` names the folder with their installations, which `scripts/gate` makes.
 
 use std::{fs, process::Child};
 
@@ -14,7 +14,7 @@ const RUNTIMES: [&str; 6] = ["claude-code", "codex", "gemini-cli", "qwen-code", 
 const HAS_SERVER: &str =
     "grep -qs $FLEET_URL/mcp .*/settings.json .*/config.* .config/kilo/kilo.json";
 
-/// A cluster with the programs, and the model of `agents/tool_model.py` beside the hosts.
+/// A cluster with the programs, and the model of `agents/provider/tools.py` beside the hosts.
 pub struct Workshop {
     model: Child,
     /// The mounts must go before the folder of the cluster, so they come first.
@@ -45,8 +45,7 @@ impl Workshop {
         let cluster = Cluster::hosts(nodes);
         let installations = mount_runtimes(&cluster, nodes, with_openclaw);
         let cluster = cluster.form(nodes, "default");
-        let program = include_str!("../../agents/tool_model.py");
-        let model = cluster.spawn_at_switch("python3", &["-c", program, "8086"]);
+        let model = cluster.spawn_provider("tools", &["8086"]);
         let ask = ["--silent", "--noproxy", "*", URL];
         until(30, "the model", || {
             cluster.spawn_at_switch("curl", &ask).wait().unwrap().success().then_some(())
