@@ -191,7 +191,7 @@ pub fn parse_model(model: &str) -> Result<String, Status> {
     }
     let why = format!(
         "{model:.80} is not of the form ROUTE/MODEL: write a route of the fleet's `models` and the \
-         provider's name for the model, like main/gpt-5"
+         provider's name for the model, like main/gpt-6.1-terra"
     );
     Err(invalid_field("MODEL_INVALID", "agent.spec.model", model, why))
 }

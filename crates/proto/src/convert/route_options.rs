@@ -92,7 +92,7 @@ fn check_lists(route: &v1::ModelRoute) -> Result<(), Mistake> {
     for model in &route.allowed_models {
         let name: &str = model.strip_suffix('*').unwrap_or(model);
         let why: String = format!(
-            "\"{model:.80}\" is no model: write a name like gpt-5, or a prefix like gpt-5*"
+            "\"{model:.80}\" is no model: write a name like gpt-6.1-terra, or a prefix like gpt-6*"
         );
         require(is_word(model) && !name.contains(['*', ',']), "allowed_models", why)?;
     }

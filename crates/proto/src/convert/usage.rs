@@ -98,7 +98,7 @@ fn parse_price(name: &str, stated: &v1::ModelPrice) -> Result<Price, Status> {
     });
     if !is_name {
         let why: String = format!(
-            "{name:.80} is not of the form ROUTE/MODEL: write a name like main/gpt-5, or end the \
+            "{name:.80} is not of the form ROUTE/MODEL: write a name like main/gpt-6.1-terra, or end the \
              name with * for all models that begin alike"
         );
         return Err(invalid_field("PRICE_INVALID", "fleet.prices", name, why));

@@ -30,7 +30,7 @@ const ANTHROPIC: &str = "anthropic";
 /// The models that a provider lists, by name.
 pub type Models = BTreeMap<String, Listed>;
 
-/// What a provider's list says about a model.
+/// A model's entry in the list of its provider.
 #[derive(Default)]
 pub struct Listed {
     pub context_tokens: Option<u64>,
