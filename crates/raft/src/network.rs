@@ -22,9 +22,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tokio::{io::AsyncReadExt, runtime::Handle, sync::watch};
@@ -50,7 +49,7 @@ pub(crate) type Find = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxedStream<'a, T> = Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
-type StreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type StreamItem = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// For each node, the address and the connection over which it has just answered a vote.
 ///
@@ -192,7 +191,7 @@ impl Peer {
             vote: Some(put_vote(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(put_log_id),
             pre_vote,
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
             target: self.target,
             address: self.own.clone(),
         });
@@ -247,14 +246,16 @@ pub(crate) fn put_append(
 
 fn get_appended(
     answer: wire::AppendEntriesResponse,
-) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
     let broken = |e: &std::io::Error| RPCError::Network(NetworkError::new(e));
     match answer.result {
         Some(Appended::Matched(matched)) => Ok(Ok(matched.log_id.map(get_log_id))),
-        Some(Appended::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(get_log_id(id)))),
+        Some(Appended::Conflict(id)) => {
+            Ok(Err(AppendError::Conflict { log_id: get_log_id(id), hint: None }))
+        }
         Some(Appended::HigherVote(vote)) => {
             let vote = get_vote(Some(vote)).map_err(|e| broken(&e))?;
-            Ok(Err(StreamAppendError::HigherVote(vote)))
+            Ok(Err(AppendError::HigherVote(vote)))
         }
         None => Err(broken(&crate::codec::malformed("append answer"))),
     }
@@ -301,15 +302,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> StreamItem {
         let mut answers = self.stream_append(stream::iter([rpc]), option).await?;
-        let answer = answers.next().await.unwrap_or_else(|| {
+        answers.next().await.unwrap_or_else(|| {
             Err(RPCError::Network(NetworkError::new(&crate::codec::malformed("append answer"))))
-        })?;
-        Ok(match answer {
-            Ok(last) => AppendEntriesResponse::PartialSuccess(last),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
         })
     }
 

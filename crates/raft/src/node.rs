@@ -380,7 +380,7 @@ impl Node {
             is_leader: metrics.current_leader == Some(self.inner.id.0),
             term: metrics.vote.leader_id.term,
             voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.learner_ids().map(NodeId).collect(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect(),
             is_changing: membership.get_joint_config().len() > 1,
         }
     }

@@ -12,7 +12,7 @@ use fleet_types::{NodeId, Principal};
 use futures::{Stream, StreamExt};
 use openraft::{
     errors::RaftError,
-    raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse},
 };
 use tokio::io::AsyncWriteExt;
 use tonic::{Request, Response, Status, Streaming};
@@ -97,15 +97,15 @@ fn get_append(
     })
 }
 
-fn put_appended(
-    result: openraft::raft::StreamAppendResult<TypeConfig>,
-) -> wire::AppendEntriesResponse {
+fn put_appended(result: openraft::raft::AppendResult<TypeConfig>) -> wire::AppendEntriesResponse {
     let result = match result {
         Ok(last) => {
             appended::Result::Matched(appended::Matched { log_id: last.as_ref().map(put_log_id) })
         }
-        Err(StreamAppendError::Conflict(id)) => appended::Result::Conflict(put_log_id(&id)),
-        Err(StreamAppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
+        Err(AppendError::Conflict { log_id, .. }) => {
+            appended::Result::Conflict(put_log_id(&log_id))
+        }
+        Err(AppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
     };
     wire::AppendEntriesResponse { result: Some(result) }
 }
@@ -160,7 +160,12 @@ impl RaftService for Service {
         self.check(caller, message.target, &vote)?;
         self.inner.directory.note(NodeId(caller), message.address);
         let mut rpc = VoteRequest::new(vote, message.last_log_id.map(get_log_id));
-        rpc.leadership_transfer = message.leadership_transfer;
+        // The message does not name the leader that hands over, but a successor stands for
+        // the next term.
+        let followed: Vote = pacing::vote(&self.inner.raft);
+        let is_successor: bool =
+            message.leadership_transfer && followed.leader_id.term + 1 == vote.leader_id.term;
+        rpc.leadership_transfer_from = is_successor.then_some(followed);
         let answer = self.answer_vote(rpc, message.pre_vote).await;
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
         // Read this time after voting, because this node answers no older leader from then on.

@@ -12,7 +12,6 @@ use serde_json::Value;
 
 /// Each crate of the workspace, with the workspace crates that it may depend on.
 const TABLE: &[(&str, &[&str])] = &[
-    ("base2histogram", &[]),
     ("fleet-types", &[]),
     ("fleet-core", &["fleet-types"]),
     ("fleet-supervision", &["fleet-types"]),
@@ -237,11 +236,6 @@ pub fn check(root: &Path) -> Result<()> {
         if !text.contains("no_std") {
             wrong.push(format!("{name} is not no_std"));
         }
-    }
-    // If the patched version no longer matches, cargo only warns and uses the original crate again.
-    let locked = std::fs::read_to_string(root.join("Cargo.lock"))?;
-    if locked.matches("name = \"base2histogram\"").count() != 1 {
-        wrong.push("openraft does not use the base2histogram in third_party".into());
     }
     if wrong.is_empty() { Ok(()) } else { bail!("{}", wrong.join("\n")) }
 }
