@@ -1,8 +1,9 @@
 //! Calls the public API through any node that answers.
 
-use std::{error::Error, future::Future, iter::successors, time::Duration};
+use std::{error::Error, future::Future, iter::successors, time::Duration, vec};
 
 use fleet_proto::error::{is_outcome_unknown, is_parked, metadata, reason};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::{
@@ -203,61 +204,116 @@ impl Client {
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let deadline = tokio::time::Instant::now() + self.patience;
+        let mut attempts = Attempts::new(self, may_have_arrived);
         loop {
-            // An error from an endpoint explains more than silence, so it is returned first.
-            let (mut answered, mut silent) = (None, Vec::new());
-            for position in self.liveness.order(self.channels.len()) {
-                let (address, channel) = &self.channels[position];
-                // The cause of the refusal may end while the call waits for a dead node.
-                if answered.is_some() && self.liveness.is_silent(position) {
-                    self.liveness.probe(position, channel.clone());
-                    continue;
+            let Some(channel) = attempts.next_endpoint()? else {
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            };
+            // The box keeps the futures of all callers small.
+            match tokio::time::timeout(self.attempt, Box::pin(call(channel))).await {
+                Ok(Ok(answer)) => {
+                    attempts.note_success();
+                    return Ok(answer.into_inner());
                 }
-                // The box keeps the futures of all callers small.
-                let attempt =
-                    tokio::time::timeout(self.attempt, Box::pin(call(channel.clone()))).await;
-                let has_answered: bool =
-                    attempt.as_ref().is_ok_and(|it| !it.as_ref().is_err_and(broke_off));
-                self.liveness.set_silent(position, !has_answered);
-                let status = match attempt {
-                    Ok(Ok(answer)) => {
-                        self.liveness.prefer(position);
-                        return Ok(answer.into_inner());
-                    }
-                    Ok(Err(status)) => status,
-                    Err(_) => {
-                        *may_have_arrived = true;
-                        silent.push((address.as_str(), "no answer".to_owned()));
-                        continue;
-                    }
-                };
-                let is_unknown = reason(&status).is_some_and(|why| why == "OUTCOME_UNKNOWN");
-                *may_have_arrived |= !had_no_effect(&status);
-                // The clock of the next node may be right.
-                if broke_off(&status) || is_refused_by_clock(&status) {
-                    silent.push((address.as_str(), cause(&status)));
-                } else if status.source().is_some() {
-                    let message = format!("{address}: {}", cause(&status));
-                    return Err(Status::new(status.code(), message));
-                } else if is_parked(&status) {
-                    return Err(status);
-                } else if status.code() == Code::Unavailable || is_unknown {
-                    answered = Some(status);
-                } else {
-                    // A node that knows the request's id would have answered with its outcome.
-                    *may_have_arrived = matches!(
-                        status.code(),
-                        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
-                    );
-                    return Err(status);
-                }
+                Ok(Err(status)) => attempts.note_failure(status)?,
+                Err(_) => attempts.note_timeout(),
             }
-            if tokio::time::Instant::now() + PAUSE >= deadline {
-                return Err(answered.unwrap_or_else(|| out_of_reach(&silent)));
-            }
-            tokio::time::sleep(PAUSE).await;
         }
+    }
+}
+
+/// Chooses the endpoints for one call, and decides when the call has failed.
+///
+/// The type has no type parameters, so that its code is not compiled again for each call.
+struct Attempts<'a> {
+    client: &'a Client,
+    may_have_arrived: &'a mut bool,
+    deadline: Instant,
+    /// Positions of the endpoints that this round has not tried. `None` between two rounds.
+    untried: Option<vec::IntoIter<usize>>,
+    /// Position of the endpoint of the latest attempt.
+    position: usize,
+    /// The latest error that an endpoint has answered in this round.
+    answered: Option<Status>,
+    /// The endpoints that have not answered in this round, each with the cause.
+    silent: Vec<(&'a str, String)>,
+}
+
+impl<'a> Attempts<'a> {
+    fn new(client: &'a Client, may_have_arrived: &'a mut bool) -> Self {
+        Self {
+            client,
+            may_have_arrived,
+            deadline: Instant::now() + client.patience,
+            untried: None,
+            position: 0,
+            answered: None,
+            silent: Vec::new(),
+        }
+    }
+
+    /// Returns the next endpoint, or `None` if a pause is due. Fails when the patience is over.
+    fn next_endpoint(&mut self) -> Result<Option<Link>, Status> {
+        let Client { channels, liveness, .. } = self.client;
+        let all = || liveness.order(channels.len()).into_iter();
+        for position in self.untried.get_or_insert_with(all) {
+            let channel: Link = channels[position].1.clone();
+            // The cause of the refusal may end while the call waits for a dead node.
+            if self.answered.is_some() && liveness.is_silent(position) {
+                liveness.probe(position, channel);
+                continue;
+            }
+            self.position = position;
+            return Ok(Some(channel));
+        }
+        let answered: Option<Status> = self.answered.take();
+        if Instant::now() + PAUSE >= self.deadline {
+            // An error from an endpoint explains more than silence.
+            return Err(answered.unwrap_or_else(|| out_of_reach(&self.silent)));
+        }
+        self.untried = None;
+        self.silent.clear();
+        Ok(None)
+    }
+
+    fn address(&self) -> &'a str {
+        &self.client.channels[self.position].0
+    }
+
+    fn note_success(&self) {
+        self.client.liveness.set_silent(self.position, false);
+        self.client.liveness.prefer(self.position);
+    }
+
+    fn note_timeout(&mut self) {
+        self.client.liveness.set_silent(self.position, true);
+        *self.may_have_arrived = true;
+        self.silent.push((self.address(), "no answer".to_owned()));
+    }
+
+    /// Notes a failed attempt. Returns the call's error if no other endpoint can do better.
+    fn note_failure(&mut self, status: Status) -> Result<(), Status> {
+        self.client.liveness.set_silent(self.position, broke_off(&status));
+        let is_unknown = reason(&status).is_some_and(|why| why == "OUTCOME_UNKNOWN");
+        *self.may_have_arrived |= !had_no_effect(&status);
+        // The clock of the next node may be right.
+        if broke_off(&status) || is_refused_by_clock(&status) {
+            self.silent.push((self.address(), cause(&status)));
+        } else if status.source().is_some() {
+            let message = format!("{}: {}", self.address(), cause(&status));
+            return Err(Status::new(status.code(), message));
+        } else if is_parked(&status) {
+            return Err(status);
+        } else if status.code() == Code::Unavailable || is_unknown {
+            self.answered = Some(status);
+        } else {
+            // A node that knows the request's id would have answered with its outcome.
+            *self.may_have_arrived =
+                matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);
+            return Err(status);
+        }
+        Ok(())
     }
 }
 
