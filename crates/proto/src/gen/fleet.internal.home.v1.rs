@@ -615,7 +615,8 @@ pub mod home_copy_service_client {
                         "ConfirmCopies",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns when the called keeper has everything that an agent wrote before the call.
         ///
@@ -647,7 +648,8 @@ pub mod home_copy_service_client {
                         "UpdateCopy",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -865,7 +867,7 @@ pub mod home_copy_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -910,7 +912,7 @@ pub mod home_copy_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -955,3 +957,11 @@ pub mod home_copy_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+crate::codec::messages_of_calls!(
+    ConfirmCopiesRequest,
+    ConfirmCopiesResponse,
+    SyncRequest,
+    SyncResponse,
+    UpdateCopyRequest,
+    UpdateCopyResponse,
+);

@@ -441,7 +441,8 @@ pub mod model_entry_service_client {
                         "SetRoutes",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the counters of the node's agents.
         pub async fn read_counters(
@@ -471,7 +472,8 @@ pub mod model_entry_service_client {
                         "ReadCounters",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Makes one short call through a route, and counts the call like one of the agent.
         pub async fn try_model(
@@ -501,7 +503,8 @@ pub mod model_entry_service_client {
                         "TryModel",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -660,7 +663,7 @@ pub mod model_entry_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -706,7 +709,7 @@ pub mod model_entry_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -751,7 +754,7 @@ pub mod model_entry_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1177,7 +1180,8 @@ pub mod attempt_service_client {
                         "RunAttempt",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns when this node's disk has everything that an agent wrote before the call.
         ///
@@ -1209,7 +1213,8 @@ pub mod attempt_service_client {
                         "SecureHome",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns a part of the output of a task.
         pub async fn read_task_log(
@@ -1239,7 +1244,8 @@ pub mod attempt_service_client {
                         "ReadTaskLog",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the work that the end of an agent's process would interrupt.
         pub async fn read_work(
@@ -1266,7 +1272,8 @@ pub mod attempt_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.AttemptService", "ReadWork"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -1437,7 +1444,7 @@ pub mod attempt_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1482,7 +1489,7 @@ pub mod attempt_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1527,7 +1534,7 @@ pub mod attempt_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1572,7 +1579,7 @@ pub mod attempt_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3891,7 +3898,8 @@ pub mod agent_host_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.AgentHostService", "Assign"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Streams the host's observations: first the complete state, then each change.
         pub async fn watch_observed(
@@ -3982,7 +3990,8 @@ pub mod agent_host_service_client {
                         "SyncHomes",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the HOME, the copy and the earlier states of an agent on this node.
         pub async fn list_points(
@@ -4012,7 +4021,8 @@ pub mod agent_host_service_client {
                         "ListPoints",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Replaces the HOME of a stopped agent. The host keeps the replaced one as an earlier state.
         pub async fn restore_point(
@@ -4042,7 +4052,8 @@ pub mod agent_host_service_client {
                         "RestorePoint",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists or removes files of a HOME, or removes its earlier states.
         pub async fn tidy_home(
@@ -4072,7 +4083,8 @@ pub mod agent_host_service_client {
                         "TidyHome",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Streams a HOME as a tar archive.
         pub async fn export_home(
@@ -4162,7 +4174,8 @@ pub mod agent_host_service_client {
                         "CheckRepository",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stores HOMEs in one snapshot. The host gives up when the caller hangs up.
         pub async fn back_up_homes(
@@ -4192,7 +4205,8 @@ pub mod agent_host_service_client {
                         "BackUpHomes",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Replaces the HOME of an agent that does not run on this node by its HOME in a snapshot.
         pub async fn download_home(
@@ -4222,7 +4236,8 @@ pub mod agent_host_service_client {
                         "DownloadHome",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes the files that the host retains between backups.
         pub async fn drop_backup_files(
@@ -4252,7 +4267,8 @@ pub mod agent_host_service_client {
                         "DropBackupFiles",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -4504,7 +4520,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4642,7 +4658,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4687,7 +4703,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4733,7 +4749,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4778,7 +4794,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4917,7 +4933,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4963,7 +4979,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5009,7 +5025,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5055,7 +5071,7 @@ pub mod agent_host_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5223,7 +5239,8 @@ pub mod registration_service_client {
                         "Register",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the secrets that a node needs after it was made a voter.
         pub async fn take_office(
@@ -5253,7 +5270,8 @@ pub mod registration_service_client {
                         "TakeOffice",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Merges the sealing keys of two voters. The called voter answers once the keys are on its disk.
         pub async fn exchange_keys(
@@ -5283,7 +5301,8 @@ pub mod registration_service_client {
                         "ExchangeKeys",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Tells a node where the voters are after a recovery.
         ///
@@ -5310,7 +5329,8 @@ pub mod registration_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.RegistrationService", "Meet"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Issues a new certificate for the calling node. Every voter answers.
         pub async fn renew_certificate(
@@ -5340,7 +5360,8 @@ pub mod registration_service_client {
                         "RenewCertificate",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -5518,7 +5539,7 @@ pub mod registration_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5564,7 +5585,7 @@ pub mod registration_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5610,7 +5631,7 @@ pub mod registration_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5654,7 +5675,7 @@ pub mod registration_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5703,7 +5724,7 @@ pub mod registration_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5867,7 +5888,8 @@ pub mod shutdown_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.ShutdownService", "ShutDown"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -6012,7 +6034,7 @@ pub mod shutdown_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6176,7 +6198,8 @@ pub mod route_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.RouteService", "FindAgent"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -6321,7 +6344,7 @@ pub mod route_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6913,7 +6936,8 @@ pub mod inbox_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.InboxService", "CheckPath"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns once a majority of the voters has a request on disk.
         pub async fn store_request(
@@ -6943,7 +6967,8 @@ pub mod inbox_service_client {
                         "StoreRequest",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Adds failures to the counts of their agents.
         pub async fn report_failures(
@@ -6973,7 +6998,8 @@ pub mod inbox_service_client {
                         "ReportFailures",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -7134,7 +7160,7 @@ pub mod inbox_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7179,7 +7205,7 @@ pub mod inbox_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7224,7 +7250,7 @@ pub mod inbox_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7461,7 +7487,8 @@ pub mod leader_service_client {
                         "GetRevision",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Adds an entry to the audit. A voter that does not lead passes the call on once.
         pub async fn record_access(
@@ -7491,7 +7518,8 @@ pub mod leader_service_client {
                         "RecordAccess",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -7642,7 +7670,7 @@ pub mod leader_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7687,7 +7715,7 @@ pub mod leader_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8218,7 +8246,8 @@ pub mod machine_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.MachineService", "TryPorts"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Says how far the daemon has come since its start.
         pub async fn get_readiness(
@@ -8248,7 +8277,8 @@ pub mod machine_service_client {
                         "GetReadiness",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Measures the agents and the disks of the node.
         pub async fn read_load(
@@ -8275,7 +8305,8 @@ pub mod machine_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.MachineService", "ReadLoad"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the bytes of the request.
         pub async fn echo(
@@ -8299,7 +8330,8 @@ pub mod machine_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.MachineService", "Echo"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Tries the ports of another node, and lets that node echo a large message.
         pub async fn try_node(
@@ -8326,7 +8358,8 @@ pub mod machine_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.MachineService", "TryNode"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Opens a TCP connection to each provider of models, and sends nothing.
         pub async fn try_providers(
@@ -8356,7 +8389,8 @@ pub mod machine_service_client {
                         "TryProviders",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the schema of the configuration of an installed runtime.
         pub async fn get_schema(
@@ -8383,7 +8417,8 @@ pub mod machine_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.MachineService", "GetSchema"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -8570,7 +8605,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8615,7 +8650,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8660,7 +8695,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8704,7 +8739,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8749,7 +8784,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8794,7 +8829,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8839,7 +8874,7 @@ pub mod machine_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9180,7 +9215,8 @@ pub mod site_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.SiteService", "GetSite"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the answer to the open challenge of the kind TLS-ALPN-01.
         pub async fn get_challenge(
@@ -9207,7 +9243,8 @@ pub mod site_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.SiteService", "GetChallenge"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the address to which a browser goes.
         pub async fn begin_login(
@@ -9234,7 +9271,8 @@ pub mod site_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.SiteService", "BeginLogin"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Redeems the provider's code, and opens a session.
         pub async fn finish_login(
@@ -9261,7 +9299,8 @@ pub mod site_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.SiteService", "FinishLogin"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Ends a session.
         pub async fn end_login(
@@ -9288,7 +9327,8 @@ pub mod site_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.host.v1.SiteService", "EndLogin"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -9460,7 +9500,7 @@ pub mod site_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9505,7 +9545,7 @@ pub mod site_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9550,7 +9590,7 @@ pub mod site_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9595,7 +9635,7 @@ pub mod site_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9640,7 +9680,7 @@ pub mod site_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10063,7 +10103,8 @@ pub mod task_file_service_client {
                         "WriteUpload",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Checks an upload, turns the upload into an archive, and syncs the archive.
         pub async fn commit_upload(
@@ -10093,7 +10134,8 @@ pub mod task_file_service_client {
                         "CommitUpload",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the archives with inputs.
         pub async fn list_inputs(
@@ -10123,7 +10165,8 @@ pub mod task_file_service_client {
                         "ListInputs",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes the archives with inputs that no task needs.
         pub async fn retain_inputs(
@@ -10153,7 +10196,8 @@ pub mod task_file_service_client {
                         "RetainInputs",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the list of an archive's files, or one verified block of a file.
         pub async fn read_archive(
@@ -10183,7 +10227,8 @@ pub mod task_file_service_client {
                         "ReadArchive",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Writes into the folder of an attempt, before the agent gets the prompt.
         pub async fn fill_folder(
@@ -10213,7 +10258,8 @@ pub mod task_file_service_client {
                         "FillFolder",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -10396,7 +10442,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10441,7 +10487,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10486,7 +10532,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10531,7 +10577,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10576,7 +10622,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10621,7 +10667,7 @@ pub mod task_file_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10666,3 +10712,105 @@ pub mod task_file_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+crate::codec::messages_of_calls!(
+    AssignRequest,
+    AssignResponse,
+    BackUpHomesRequest,
+    BackUpHomesResponse,
+    BeginLoginRequest,
+    BeginLoginResponse,
+    CheckPathRequest,
+    CheckPathResponse,
+    CheckRepositoryRequest,
+    CheckRepositoryResponse,
+    CommitUploadRequest,
+    CommitUploadResponse,
+    DownloadHomeRequest,
+    DownloadHomeResponse,
+    DropBackupFilesRequest,
+    DropBackupFilesResponse,
+    EchoRequest,
+    EchoResponse,
+    EndLoginRequest,
+    EndLoginResponse,
+    ExchangeKeysRequest,
+    ExchangeKeysResponse,
+    ExportHomeRequest,
+    ExportHomeResponse,
+    FillFolderRequest,
+    FillFolderResponse,
+    FindAgentRequest,
+    FindAgentResponse,
+    FinishLoginRequest,
+    FinishLoginResponse,
+    GetChallengeRequest,
+    GetChallengeResponse,
+    GetReadinessRequest,
+    GetReadinessResponse,
+    GetRevisionRequest,
+    GetRevisionResponse,
+    GetSchemaRequest,
+    GetSchemaResponse,
+    GetSiteRequest,
+    GetSiteResponse,
+    ImportHomeRequest,
+    ImportHomeResponse,
+    ListInputsRequest,
+    ListInputsResponse,
+    ListPointsRequest,
+    ListPointsResponse,
+    MeetRequest,
+    MeetResponse,
+    ReadArchiveRequest,
+    ReadArchiveResponse,
+    ReadCountersRequest,
+    ReadCountersResponse,
+    ReadLoadRequest,
+    ReadLoadResponse,
+    ReadTaskLogRequest,
+    ReadTaskLogResponse,
+    ReadWorkRequest,
+    ReadWorkResponse,
+    RecordAccessRequest,
+    RecordAccessResponse,
+    RegisterRequest,
+    RegisterResponse,
+    RenewCertificateRequest,
+    RenewCertificateResponse,
+    ReportFailuresRequest,
+    ReportFailuresResponse,
+    RestorePointRequest,
+    RestorePointResponse,
+    RetainInputsRequest,
+    RetainInputsResponse,
+    RunAttemptRequest,
+    RunAttemptResponse,
+    SecureHomeRequest,
+    SecureHomeResponse,
+    SetRoutesRequest,
+    SetRoutesResponse,
+    ShutDownRequest,
+    ShutDownResponse,
+    StoreRequestRequest,
+    StoreRequestResponse,
+    SyncHomesRequest,
+    SyncHomesResponse,
+    TailLogsRequest,
+    TailLogsResponse,
+    TakeOfficeRequest,
+    TakeOfficeResponse,
+    TidyHomeRequest,
+    TidyHomeResponse,
+    TryModelRequest,
+    TryModelResponse,
+    TryNodeRequest,
+    TryNodeResponse,
+    TryPortsRequest,
+    TryPortsResponse,
+    TryProvidersRequest,
+    TryProvidersResponse,
+    WatchObservedRequest,
+    WatchObservedResponse,
+    WriteUploadRequest,
+    WriteUploadResponse,
+);

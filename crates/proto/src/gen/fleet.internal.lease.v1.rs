@@ -210,7 +210,8 @@ pub mod lease_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.lease.v1.LeaseService", "Renew"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Says why the calling node does not renew its lease. The node calls every voter.
         ///
@@ -242,7 +243,8 @@ pub mod lease_service_client {
                         "ReportFault",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -393,7 +395,7 @@ pub mod lease_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -438,7 +440,7 @@ pub mod lease_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -483,3 +485,9 @@ pub mod lease_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+crate::codec::messages_of_calls!(
+    RenewRequest,
+    RenewResponse,
+    ReportFaultRequest,
+    ReportFaultResponse,
+);

@@ -397,7 +397,8 @@ pub mod raft_service_client {
                 .insert(
                     GrpcMethod::new("fleet.internal.raft.v1.RaftService", "RequestVote"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sends a snapshot in pieces. The first message describes the snapshot.
         pub async fn install_snapshot(
@@ -459,7 +460,8 @@ pub mod raft_service_client {
                         "TransferLeader",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -682,7 +684,7 @@ pub mod raft_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -775,7 +777,7 @@ pub mod raft_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -820,3 +822,13 @@ pub mod raft_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+crate::codec::messages_of_calls!(
+    AppendEntriesRequest,
+    AppendEntriesResponse,
+    InstallSnapshotRequest,
+    InstallSnapshotResponse,
+    RequestVoteRequest,
+    RequestVoteResponse,
+    TransferLeaderRequest,
+    TransferLeaderResponse,
+);

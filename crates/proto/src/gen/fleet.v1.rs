@@ -627,7 +627,8 @@ pub mod usage_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.UsageService", "ListUsage"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -770,7 +771,7 @@ pub mod usage_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1803,7 +1804,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "CreateFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns one fleet.
         pub async fn get_fleet(
@@ -1828,7 +1830,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "GetFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all fleets.
         pub async fn list_fleets(
@@ -1853,7 +1856,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "ListFleets"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a fleet. The server refuses to delete a fleet that has agents.
         pub async fn delete_fleet(
@@ -1878,7 +1882,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "DeleteFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a fleet with its agents, grants, secrets, HOMEs, logs, events and tasks.
         ///
@@ -1906,7 +1911,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "PurgeFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the files that a fleet or one of its agents states, with their contents.
         pub async fn get_files(
@@ -1931,7 +1937,8 @@ pub mod fleet_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.FleetService", "GetFiles"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -2120,7 +2127,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2165,7 +2172,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2210,7 +2217,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2255,7 +2262,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2300,7 +2307,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2345,7 +2352,7 @@ pub mod fleet_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3292,7 +3299,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomes"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Allows an agent that waits for its HOME to start with the newest copy there is, or with an
         /// empty HOME if there is none.
@@ -3320,7 +3328,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Replaces the HOME of a stopped agent by an earlier state.
         ///
@@ -3348,7 +3357,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "RestoreHome"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Streams a HOME as a tar archive. Stop the agent first to get a consistent archive.
         ///
@@ -3433,7 +3443,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "ReplaceHome"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Like ReplaceHome, with the content of a tar archive.
         ///
@@ -3485,7 +3496,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "GetImportRules"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes an agent, and erases its HOME, the copies and the earlier states on all nodes.
         ///
@@ -3513,7 +3525,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "PurgeHome"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the largest files in a directory of a HOME. The agent need not run.
         pub async fn list_home_files(
@@ -3538,7 +3551,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "ListHomeFiles"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Removes files from the HOME of a parked or stopped agent, or the earlier states of a HOME.
         ///
@@ -3565,7 +3579,8 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "RemoveHomeFiles"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -3817,7 +3832,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3862,7 +3877,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3907,7 +3922,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4045,7 +4060,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4137,7 +4152,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4182,7 +4197,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4227,7 +4242,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4272,7 +4287,7 @@ pub mod home_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6768,7 +6783,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "CreateAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Explains why an agent is on its node or has none, and how every other node rates.
         pub async fn explain_agent(
@@ -6793,7 +6809,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "ExplainAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Creates several agents of one fleet and places them.
         ///
@@ -6820,7 +6837,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "BatchCreateAgents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns what the creation of fleets and agents would lead to, without creating anything.
         pub async fn plan_agents(
@@ -6845,7 +6863,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "PlanAgents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Creates fleets and agents in one step.
         ///
@@ -6874,7 +6893,8 @@ pub mod agent_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.AgentService", "CreateFleetsAndAgents"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns one agent.
         pub async fn get_agent(
@@ -6899,7 +6919,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "GetAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the agents of one fleet or of all fleets.
         ///
@@ -6926,7 +6947,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "ListAgents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Moves an agent to another node.
         ///
@@ -6957,7 +6979,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "MoveAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sets the desired state to running.
         ///
@@ -6984,7 +7007,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "StartAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sets the desired state to stopped. The agent keeps its node and its ports.
         pub async fn stop_agent(
@@ -7009,7 +7033,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "StopAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stops an agent and starts it again on the same node.
         ///
@@ -7036,7 +7061,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "RestartAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes an agent.
         ///
@@ -7064,7 +7090,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "DeleteAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes several agents, each in the same way as DeleteAgent.
         pub async fn batch_delete_agents(
@@ -7089,7 +7116,8 @@ pub mod agent_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "BatchDeleteAgents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Streams the text that an agent wrote to its standard output and standard error.
         pub async fn tail_agent_logs(
@@ -7393,7 +7421,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7438,7 +7466,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7484,7 +7512,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7529,7 +7557,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7578,7 +7606,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7623,7 +7651,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7668,7 +7696,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7713,7 +7741,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7758,7 +7786,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7803,7 +7831,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7848,7 +7876,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7893,7 +7921,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7939,7 +7967,7 @@ pub mod agent_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8753,7 +8781,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "SetBackupTarget"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Switches backups to the target off, and forgets the credentials. The repository stays.
         pub async fn clear_backup_target(
@@ -8778,7 +8807,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "ClearBackupTarget"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the target and the result of the latest backup.
         pub async fn get_backup_status(
@@ -8803,7 +8833,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "GetBackupStatus"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Asks for a backup to the target, which has everything that agents wrote before the call.
         ///
@@ -8831,7 +8862,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "StartBackup"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the backups at the target, also those of other clusters.
         pub async fn list_backups(
@@ -8856,7 +8888,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "ListBackups"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes backups of this cluster with their data, also from a full target, and asks for a backup.
         ///
@@ -8884,7 +8917,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "DeleteBackups"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Replaces the HOME of a stopped or waiting agent by its HOME in a backup at the target.
         ///
@@ -8915,7 +8949,8 @@ pub mod backup_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.BackupService", "RestoreHomeFromBackup"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns a backup of the state, without HOMEs, in pieces.
         ///
@@ -8971,7 +9006,8 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "ConfirmBackup"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -9209,7 +9245,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9255,7 +9291,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9301,7 +9337,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9346,7 +9382,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9391,7 +9427,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9436,7 +9472,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9485,7 +9521,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9576,7 +9612,7 @@ pub mod backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9977,7 +10013,8 @@ pub mod join_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.JoinService", "JoinCluster"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lets the voters try the ports of a machine that presents a valid join token.
         ///
@@ -10005,7 +10042,8 @@ pub mod join_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.JoinService", "CheckJoin"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -10163,7 +10201,7 @@ pub mod join_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10208,7 +10246,7 @@ pub mod join_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11495,7 +11533,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "GetNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all nodes.
         pub async fn list_nodes(
@@ -11520,7 +11559,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodes"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stops new placements on a node. Its present agents stay.
         pub async fn cordon_node(
@@ -11545,7 +11585,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "CordonNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Allows placements on a node again. This also ends a drain.
         pub async fn uncordon_node(
@@ -11570,7 +11611,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "UncordonNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stops new placements on a node and moves its agents to other nodes.
         ///
@@ -11597,7 +11639,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "DrainNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the ports of a node: owned by agents, free, or withheld from agents.
         pub async fn list_node_ports(
@@ -11622,7 +11665,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "ListNodePorts"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Removes a node from the cluster for good.
         ///
@@ -11649,7 +11693,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "RemoveNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Gives a node a vote.
         ///
@@ -11676,7 +11721,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "PromoteNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Takes a node's vote away.
         ///
@@ -11704,7 +11750,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "DemoteNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Places the agents of a powered-off node on other nodes at once, without waiting for its lease
         /// to expire.
@@ -11733,7 +11780,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "ConfirmNodeDead"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns what would happen to a node's agents if the node were lost now. Nothing changes.
         pub async fn plan_node_loss(
@@ -11758,7 +11806,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "PlanNodeLoss"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
         ///
@@ -11786,7 +11835,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "HoldNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns a held node to leases of the usual length.
         ///
@@ -11813,7 +11863,8 @@ pub mod node_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NodeService", "ReleaseNode"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -12070,7 +12121,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12115,7 +12166,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12160,7 +12211,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12205,7 +12256,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12250,7 +12301,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12295,7 +12346,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12340,7 +12391,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12385,7 +12436,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12430,7 +12481,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12475,7 +12526,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12520,7 +12571,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12565,7 +12616,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12610,7 +12661,7 @@ pub mod node_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13812,7 +13863,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "SubmitTask"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns a task with its prompt and its result.
         pub async fn get_task(
@@ -13837,7 +13889,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTask"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns a task with its result when the task has ended, or when the time is over.
         pub async fn wait_for_task(
@@ -13862,7 +13915,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "WaitForTask"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists tasks without their texts, the newest first.
         pub async fn list_tasks(
@@ -13887,7 +13941,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "ListTasks"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the output of a task's attempts on the node of its latest attempt.
         pub async fn get_task_log(
@@ -13912,7 +13967,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTaskLog"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Takes the next bytes of the files for a submission. The call is safe to repeat.
         pub async fn upload_task_files(
@@ -13937,7 +13993,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "UploadTaskFiles"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the next bytes of the whole reply or of a result's file, verified by their digest.
         pub async fn get_task_result(
@@ -13962,7 +14019,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "GetTaskResult"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the files of a task's result.
         pub async fn list_task_files(
@@ -13987,7 +14045,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "ListTaskFiles"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Cancels a task or a batch, and the tasks that they have delegated.
         ///
@@ -14014,7 +14073,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "CancelTask"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lets a failed or cancelled task wait again, with all its attempts and a new deadline.
         pub async fn retry_task(
@@ -14039,7 +14099,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "RetryTask"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Cancels each task that fits a filter, as CancelTask does. The call works in steps.
         pub async fn cancel_tasks(
@@ -14064,7 +14125,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "CancelTasks"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Retries each task that fits a filter, as RetryTask does. The call works in steps.
         pub async fn retry_tasks(
@@ -14089,7 +14151,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "RetryTasks"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the agents that take messages and tasks. Wakes no agent.
         pub async fn list_recipients(
@@ -14114,7 +14177,8 @@ pub mod task_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TaskService", "ListRecipients"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -14358,7 +14422,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14403,7 +14467,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14448,7 +14512,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14493,7 +14557,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14538,7 +14602,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14583,7 +14647,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14628,7 +14692,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14673,7 +14737,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14718,7 +14782,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14763,7 +14827,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14808,7 +14872,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14853,7 +14917,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14898,7 +14962,7 @@ pub mod task_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15948,7 +16012,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "ListTools"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Calls a tool of an agent, without asking the agent's model.
         pub async fn invoke_tool(
@@ -15973,7 +16038,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "InvokeTool"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Removes the keys that an agent has written into its configuration file.
         ///
@@ -16001,7 +16067,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "ResetConfig"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Links an account to a channel of an agent. Streams the QR codes to scan, and then the outcome.
         ///
@@ -16054,7 +16121,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "ListWaitingPersons"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lets a waiting person chat with an agent.
         ///
@@ -16081,7 +16149,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "AdmitPerson"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Counts the guests and messages in a bot's stored conversations. Wakes no agent.
         pub async fn get_activity(
@@ -16106,7 +16175,8 @@ pub mod access_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AccessService", "GetActivity"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -16503,7 +16573,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16548,7 +16618,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16593,7 +16663,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16685,7 +16755,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16730,7 +16800,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16775,7 +16845,7 @@ pub mod access_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17024,7 +17094,8 @@ pub mod audit_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AuditService", "ListAuditEntries"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -17168,7 +17239,7 @@ pub mod audit_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17445,7 +17516,7 @@ pub struct UpdateAgentRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
     /// their values. With 0, the newest field that the request sets or names gives the version.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
@@ -17513,7 +17584,7 @@ pub struct UpdateFleetRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
     /// their values. With 0, the newest field that the request sets or names gives the version.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
@@ -17584,7 +17655,7 @@ pub struct UpdateFleetAndAgentsRequest {
     /// that `fleet` lacks is cleared. The mask "name" leaves the fleet as it is.
     #[prost(message, optional, tag = "91")]
     pub fleet_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
     /// their values. With 0, the newest field that the request sets or names gives the version.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
@@ -18023,7 +18094,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "UpdateAgent"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Changes the definition of a fleet. Its agents get the new configuration one after the other.
         pub async fn update_fleet(
@@ -18048,7 +18120,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "UpdateFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Changes a fleet and any number of its agents together: all of them or none.
         pub async fn update_fleet_and_agents(
@@ -18075,7 +18148,8 @@ pub mod change_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ChangeService", "UpdateFleetAndAgents"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Restarts the running agents of a fleet one after the other, as a change.
         pub async fn restart_fleet(
@@ -18100,7 +18174,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "RestartFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns one change of a fleet, by default the latest one.
         pub async fn get_change(
@@ -18125,7 +18200,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "GetChange"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all unfinished changes of a fleet and its last 20 finished ones.
         pub async fn list_changes(
@@ -18150,7 +18226,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "ListChanges"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stops a change. Agents that have it already keep it.
         pub async fn stop_change(
@@ -18175,7 +18252,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "StopChange"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Goes on with a change that has stopped.
         pub async fn resume_change(
@@ -18200,7 +18278,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "ResumeChange"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Takes one change back, with a new change. Everything that other changes have stated stays.
         pub async fn undo_change(
@@ -18225,7 +18304,8 @@ pub mod change_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ChangeService", "UndoChange"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -18440,7 +18520,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18485,7 +18565,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18534,7 +18614,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18579,7 +18659,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18624,7 +18704,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18669,7 +18749,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18714,7 +18794,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18759,7 +18839,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18804,7 +18884,7 @@ pub mod change_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18943,7 +19023,7 @@ pub struct SetScheduleRequest {
     /// Idempotency key.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
-    /// Version of the API that the client knows; 11 for these files. Fields of later versions keep
+    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
     /// their values. With 0, the newest field that the request sets or names gives the version.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
@@ -19264,7 +19344,8 @@ pub mod schedule_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ScheduleService", "SetSchedule"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists schedules.
         pub async fn list_schedules(
@@ -19289,7 +19370,8 @@ pub mod schedule_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ScheduleService", "ListSchedules"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Pauses or resumes a schedule. The times in a pause do not fire later.
         pub async fn pause_schedule(
@@ -19314,7 +19396,8 @@ pub mod schedule_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ScheduleService", "PauseSchedule"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Submits the task of a schedule now, beside its times.
         pub async fn run_schedule(
@@ -19339,7 +19422,8 @@ pub mod schedule_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ScheduleService", "RunSchedule"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a schedule. Its tasks go on.
         pub async fn delete_schedule(
@@ -19364,7 +19448,8 @@ pub mod schedule_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ScheduleService", "DeleteSchedule"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -19542,7 +19627,7 @@ pub mod schedule_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -19588,7 +19673,7 @@ pub mod schedule_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -19634,7 +19719,7 @@ pub mod schedule_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -19679,7 +19764,7 @@ pub mod schedule_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -19725,7 +19810,7 @@ pub mod schedule_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -20718,7 +20803,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "GetClusterStatus"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the runtimes of which the leader has a definition, whether or not they are installed.
         pub async fn list_runtimes(
@@ -20743,7 +20829,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "ListRuntimes"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the voters that the called voter knows. This call needs no leader, so its answer may be
         /// out of date. Workers do not answer it.
@@ -20769,7 +20856,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "ListVoters"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sets the failover policy, which decides when agents of lost nodes are placed on other nodes.
         pub async fn set_move_policy(
@@ -20794,7 +20882,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "SetMovePolicy"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sets the overcommit limits of nodes, automatic rebalancing, and the number of voters.
         pub async fn set_placement_policy(
@@ -20821,7 +20910,8 @@ pub mod cluster_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ClusterService", "SetPlacementPolicy"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Keeps the listeners of each fleet from the agents of other fleets on the same node, and lets
         /// agents bind only their own ports. New clusters begin this way. Needs the role admin.
@@ -20849,7 +20939,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "SeparateFleets"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Chooses between the behaviours of releases 0.3.0 and 0.4.0. Needs the role admin.
         pub async fn set_compatibility(
@@ -20874,7 +20965,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "SetCompatibility"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the moves that a rebalance would make, without moving any agent.
         pub async fn plan_rebalance(
@@ -20899,7 +20991,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "PlanRebalance"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Moves agents to nodes with more room now, even if automatic rebalancing is off.
         pub async fn start_rebalance(
@@ -20924,7 +21017,8 @@ pub mod cluster_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ClusterService", "StartRebalance"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -21140,7 +21234,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21185,7 +21279,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21230,7 +21324,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21276,7 +21370,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21322,7 +21416,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21368,7 +21462,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21414,7 +21508,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21459,7 +21553,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -21505,7 +21599,7 @@ pub mod cluster_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22269,7 +22363,8 @@ pub mod conversation_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ConversationService", "ListConversations"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the latest messages of a conversation. Further pages have earlier messages.
         pub async fn get_conversation(
@@ -22296,7 +22391,8 @@ pub mod conversation_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ConversationService", "GetConversation"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns whole conversations, in pages of about 1 MB.
         pub async fn export_conversations(
@@ -22326,7 +22422,8 @@ pub mod conversation_service_client {
                         "ExportConversations",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Silences the bot in a conversation. The bot still stores the guest's messages.
         pub async fn take_over_conversation(
@@ -22356,7 +22453,8 @@ pub mod conversation_service_client {
                         "TakeOverConversation",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Queues a person's text for the guest. Fails with the reason NOT_TAKEN_OVER without a takeover.
         /// `ConversationMessage.undelivered` shows the outcome.
@@ -22384,7 +22482,8 @@ pub mod conversation_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.ConversationService", "AnswerConversation"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Ends a takeover. The bot answers from the guest's next message on.
         pub async fn hand_back_conversation(
@@ -22414,7 +22513,8 @@ pub mod conversation_service_client {
                         "HandBackConversation",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Makes the bot drop all messages of a guest.
         pub async fn block_guest(
@@ -22439,7 +22539,8 @@ pub mod conversation_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ConversationService", "BlockGuest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Ends a block.
         pub async fn unblock_guest(
@@ -22464,7 +22565,8 @@ pub mod conversation_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ConversationService", "UnblockGuest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a guest's conversations, files and admission from HOME and its copy. A block stays.
         pub async fn erase_guest(
@@ -22489,7 +22591,8 @@ pub mod conversation_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ConversationService", "EraseGuest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -22707,7 +22810,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22756,7 +22859,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22805,7 +22908,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22854,7 +22957,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22903,7 +23006,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22952,7 +23055,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -22998,7 +23101,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -23044,7 +23147,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -23090,7 +23193,7 @@ pub mod conversation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -23435,7 +23538,8 @@ pub mod domain_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.DomainService", "SetDomain"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the settings, and the state of the certificate.
         pub async fn get_domain(
@@ -23460,7 +23564,8 @@ pub mod domain_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.DomainService", "GetDomain"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sets or removes the provider of OpenID Connect, and ends all of its sessions.
         /// The leader reads the provider's configuration first. Needs a domain.
@@ -23486,7 +23591,8 @@ pub mod domain_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.DomainService", "SetLoginProvider"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -23646,7 +23752,7 @@ pub mod domain_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -23691,7 +23797,7 @@ pub mod domain_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -23737,7 +23843,7 @@ pub mod domain_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -24009,7 +24115,8 @@ pub mod event_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.EventService", "ListEvents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -24160,7 +24267,7 @@ pub mod event_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -24690,7 +24797,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "CreateGrant"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Exchanges the invitation that the caller shows as its token for the token of the grant.
         ///
@@ -24717,7 +24825,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "AcceptInvitation"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all grants, without their tokens. Needs the role admin.
         pub async fn list_grants(
@@ -24742,7 +24851,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "ListGrants"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Revokes a grant, and ends the streams that its holder has open. Needs the role admin.
         pub async fn revoke_grant(
@@ -24767,7 +24877,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "RevokeGrant"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Refuses the certificates of operators from now on, for good. Needs the role admin.
         ///
@@ -24795,7 +24906,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "EndCertificates"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Returns the caller's own name and rights. Every role may call it.
         pub async fn get_caller(
@@ -24820,7 +24932,8 @@ pub mod grant_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.GrantService", "GetCaller"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -25013,7 +25126,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25059,7 +25172,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25104,7 +25217,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25149,7 +25262,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25194,7 +25307,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25239,7 +25352,7 @@ pub mod grant_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -25877,7 +25990,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "GetBotForm"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Edits a bot. Needs the right "edit".
         ///
@@ -25905,7 +26019,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "EditBot"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Takes the latest edit of a bot back. Needs the right "edit".
         pub async fn undo_bot_edit(
@@ -25930,7 +26045,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "UndoBotEdit"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Creates a fleet with the definitions of another fleet, and starts its agents. Needs an admin.
         ///
@@ -25957,7 +26073,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "CopyFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Stops the agents of a fleet, and refuses every start until ResumeFleet. Needs an admin.
         pub async fn suspend_fleet(
@@ -25982,7 +26099,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "SuspendFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Ends a suspension, and starts the agents that the suspension has stopped. Needs an admin.
         pub async fn resume_fleet(
@@ -26007,7 +26125,8 @@ pub mod hosting_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HostingService", "ResumeFleet"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists the state and the cost of fleets.
         pub async fn list_fleet_summaries(
@@ -26034,7 +26153,8 @@ pub mod hosting_service_client {
                 .insert(
                     GrpcMethod::new("fleet.v1.HostingService", "ListFleetSummaries"),
                 );
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -26227,7 +26347,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26272,7 +26392,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26317,7 +26437,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26362,7 +26482,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26407,7 +26527,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26452,7 +26572,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -26498,7 +26618,7 @@ pub mod hosting_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -27004,7 +27124,8 @@ pub mod manifest_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ManifestService", "PlanManifest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Makes fleets, agents and schedules as a manifest states them, and waits until the agents work.
         ///
@@ -27033,7 +27154,8 @@ pub mod manifest_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ManifestService", "ApplyManifest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Writes existing fleets as a manifest, with their files and without the values of secrets.
         pub async fn export_manifest(
@@ -27058,7 +27180,8 @@ pub mod manifest_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.ManifestService", "ExportManifest"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -27228,7 +27351,7 @@ pub mod manifest_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -27274,7 +27397,7 @@ pub mod manifest_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -27320,7 +27443,7 @@ pub mod manifest_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -27745,7 +27868,8 @@ pub mod notifier_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NotifierService", "CreateNotifier"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all notifiers, without their addresses.
         pub async fn list_notifiers(
@@ -27770,7 +27894,8 @@ pub mod notifier_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NotifierService", "ListNotifiers"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Sends a test message.
         pub async fn test_notifier(
@@ -27795,7 +27920,8 @@ pub mod notifier_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NotifierService", "TestNotifier"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a notifier.
         pub async fn delete_notifier(
@@ -27820,7 +27946,8 @@ pub mod notifier_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.NotifierService", "DeleteNotifier"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -27990,7 +28117,7 @@ pub mod notifier_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28036,7 +28163,7 @@ pub mod notifier_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28081,7 +28208,7 @@ pub mod notifier_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28127,7 +28254,7 @@ pub mod notifier_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28537,7 +28664,8 @@ pub mod secret_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.SecretService", "SetSecret"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists secrets without their values.
         pub async fn list_secrets(
@@ -28562,7 +28690,8 @@ pub mod secret_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.SecretService", "ListSecrets"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Deletes a secret. The server refuses to delete a secret that a fleet names.
         pub async fn delete_secret(
@@ -28587,7 +28716,8 @@ pub mod secret_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.SecretService", "DeleteSecret"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Encrypts all secrets, texts, stored webhooks and credentials with a new key.
         ///
@@ -28614,7 +28744,8 @@ pub mod secret_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.SecretService", "ReplaceSealingKey"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -28789,7 +28920,7 @@ pub mod secret_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28834,7 +28965,7 @@ pub mod secret_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28879,7 +29010,7 @@ pub mod secret_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -28925,7 +29056,7 @@ pub mod secret_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -29256,7 +29387,8 @@ pub mod token_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TokenService", "CreateToken"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Lists all join tokens, without their secrets.
         pub async fn list_tokens(
@@ -29281,7 +29413,8 @@ pub mod token_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TokenService", "ListTokens"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Revokes a join token at once. Nodes that joined with it stay.
         pub async fn revoke_token(
@@ -29306,7 +29439,8 @@ pub mod token_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.TokenService", "RevokeToken"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -29469,7 +29603,7 @@ pub mod token_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -29514,7 +29648,7 @@ pub mod token_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -29559,7 +29693,7 @@ pub mod token_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -30095,7 +30229,8 @@ pub mod wait_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForAgents"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Waits until all agents have a change and are well.
         ///
@@ -30122,7 +30257,8 @@ pub mod wait_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForChange"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Waits until the nodes have erased a purged fleet or agent.
         ///
@@ -30151,7 +30287,8 @@ pub mod wait_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.WaitService", "WaitForPurge"));
-            self.inner.unary(req, path, codec).await
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Does the same as one of the other calls, and streams the progress, about once a second.
         ///
@@ -30362,7 +30499,7 @@ pub mod wait_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -30407,7 +30544,7 @@ pub mod wait_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -30452,7 +30589,7 @@ pub mod wait_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -31012,3 +31149,301 @@ pub mod watch_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+crate::codec::messages_of_calls!(
+    AcceptHomeRequest,
+    AcceptHomeResponse,
+    AcceptInvitationRequest,
+    AcceptInvitationResponse,
+    AdmitPersonRequest,
+    AdmitPersonResponse,
+    AnswerConversationRequest,
+    AnswerConversationResponse,
+    ApplyManifestRequest,
+    ApplyManifestResponse,
+    BatchCreateAgentsRequest,
+    BatchCreateAgentsResponse,
+    BatchDeleteAgentsRequest,
+    BatchDeleteAgentsResponse,
+    BlockGuestRequest,
+    BlockGuestResponse,
+    CancelTaskRequest,
+    CancelTaskResponse,
+    CancelTasksRequest,
+    CancelTasksResponse,
+    CheckJoinRequest,
+    CheckJoinResponse,
+    ClearBackupTargetRequest,
+    ClearBackupTargetResponse,
+    ConfirmBackupRequest,
+    ConfirmBackupResponse,
+    ConfirmNodeDeadRequest,
+    ConfirmNodeDeadResponse,
+    CopyFleetRequest,
+    CopyFleetResponse,
+    CordonNodeRequest,
+    CordonNodeResponse,
+    CreateAgentRequest,
+    CreateAgentResponse,
+    CreateBackupRequest,
+    CreateBackupResponse,
+    CreateFleetRequest,
+    CreateFleetResponse,
+    CreateFleetsAndAgentsRequest,
+    CreateFleetsAndAgentsResponse,
+    CreateGrantRequest,
+    CreateGrantResponse,
+    CreateNotifierRequest,
+    CreateNotifierResponse,
+    CreateTokenRequest,
+    CreateTokenResponse,
+    DeleteAgentRequest,
+    DeleteAgentResponse,
+    DeleteBackupsRequest,
+    DeleteBackupsResponse,
+    DeleteFleetRequest,
+    DeleteFleetResponse,
+    DeleteNotifierRequest,
+    DeleteNotifierResponse,
+    DeleteScheduleRequest,
+    DeleteScheduleResponse,
+    DeleteSecretRequest,
+    DeleteSecretResponse,
+    DemoteNodeRequest,
+    DemoteNodeResponse,
+    DrainNodeRequest,
+    DrainNodeResponse,
+    EditBotRequest,
+    EditBotResponse,
+    EndCertificatesRequest,
+    EndCertificatesResponse,
+    EraseGuestRequest,
+    EraseGuestResponse,
+    ExecRequest,
+    ExecResponse,
+    ExplainAgentRequest,
+    ExplainAgentResponse,
+    ExportConversationsRequest,
+    ExportConversationsResponse,
+    ExportHomeRequest,
+    ExportHomeResponse,
+    ExportManifestRequest,
+    ExportManifestResponse,
+    GetActivityRequest,
+    GetActivityResponse,
+    GetAgentRequest,
+    GetAgentResponse,
+    GetBackupStatusRequest,
+    GetBackupStatusResponse,
+    GetBotFormRequest,
+    GetBotFormResponse,
+    GetCallerRequest,
+    GetCallerResponse,
+    GetChangeRequest,
+    GetChangeResponse,
+    GetClusterStatusRequest,
+    GetClusterStatusResponse,
+    GetConversationRequest,
+    GetConversationResponse,
+    GetDomainRequest,
+    GetDomainResponse,
+    GetFilesRequest,
+    GetFilesResponse,
+    GetFleetRequest,
+    GetFleetResponse,
+    GetImportRulesRequest,
+    GetImportRulesResponse,
+    GetNodeRequest,
+    GetNodeResponse,
+    GetTaskLogRequest,
+    GetTaskLogResponse,
+    GetTaskRequest,
+    GetTaskResponse,
+    GetTaskResultRequest,
+    GetTaskResultResponse,
+    HandBackConversationRequest,
+    HandBackConversationResponse,
+    HoldNodeRequest,
+    HoldNodeResponse,
+    ImportHomeRequest,
+    ImportHomeResponse,
+    InvokeToolRequest,
+    InvokeToolResponse,
+    JoinClusterRequest,
+    JoinClusterResponse,
+    LinkChannelRequest,
+    LinkChannelResponse,
+    ListAgentsRequest,
+    ListAgentsResponse,
+    ListAuditEntriesRequest,
+    ListAuditEntriesResponse,
+    ListBackupsRequest,
+    ListBackupsResponse,
+    ListChangesRequest,
+    ListChangesResponse,
+    ListConversationsRequest,
+    ListConversationsResponse,
+    ListEventsRequest,
+    ListEventsResponse,
+    ListFleetSummariesRequest,
+    ListFleetSummariesResponse,
+    ListFleetsRequest,
+    ListFleetsResponse,
+    ListGrantsRequest,
+    ListGrantsResponse,
+    ListHomeFilesRequest,
+    ListHomeFilesResponse,
+    ListHomesRequest,
+    ListHomesResponse,
+    ListNodePortsRequest,
+    ListNodePortsResponse,
+    ListNodesRequest,
+    ListNodesResponse,
+    ListNotifiersRequest,
+    ListNotifiersResponse,
+    ListRecipientsRequest,
+    ListRecipientsResponse,
+    ListRuntimesRequest,
+    ListRuntimesResponse,
+    ListSchedulesRequest,
+    ListSchedulesResponse,
+    ListSecretsRequest,
+    ListSecretsResponse,
+    ListTaskFilesRequest,
+    ListTaskFilesResponse,
+    ListTasksRequest,
+    ListTasksResponse,
+    ListTokensRequest,
+    ListTokensResponse,
+    ListToolsRequest,
+    ListToolsResponse,
+    ListUsageRequest,
+    ListUsageResponse,
+    ListVotersRequest,
+    ListVotersResponse,
+    ListWaitingPersonsRequest,
+    ListWaitingPersonsResponse,
+    MoveAgentRequest,
+    MoveAgentResponse,
+    OpenConnectionRequest,
+    OpenConnectionResponse,
+    PauseScheduleRequest,
+    PauseScheduleResponse,
+    PlanAgentsRequest,
+    PlanAgentsResponse,
+    PlanManifestRequest,
+    PlanManifestResponse,
+    PlanNodeLossRequest,
+    PlanNodeLossResponse,
+    PlanRebalanceRequest,
+    PlanRebalanceResponse,
+    PromoteNodeRequest,
+    PromoteNodeResponse,
+    PurgeFleetRequest,
+    PurgeFleetResponse,
+    PurgeHomeRequest,
+    PurgeHomeResponse,
+    ReleaseNodeRequest,
+    ReleaseNodeResponse,
+    RemoveHomeFilesRequest,
+    RemoveHomeFilesResponse,
+    RemoveNodeRequest,
+    RemoveNodeResponse,
+    ReplaceHomeRequest,
+    ReplaceHomeResponse,
+    ReplaceSealingKeyRequest,
+    ReplaceSealingKeyResponse,
+    ResetConfigRequest,
+    ResetConfigResponse,
+    RestartAgentRequest,
+    RestartAgentResponse,
+    RestartFleetRequest,
+    RestartFleetResponse,
+    RestoreHomeFromBackupRequest,
+    RestoreHomeFromBackupResponse,
+    RestoreHomeRequest,
+    RestoreHomeResponse,
+    ResumeChangeRequest,
+    ResumeChangeResponse,
+    ResumeFleetRequest,
+    ResumeFleetResponse,
+    RetryTaskRequest,
+    RetryTaskResponse,
+    RetryTasksRequest,
+    RetryTasksResponse,
+    RevokeGrantRequest,
+    RevokeGrantResponse,
+    RevokeTokenRequest,
+    RevokeTokenResponse,
+    RunScheduleRequest,
+    RunScheduleResponse,
+    SendMessageRequest,
+    SendMessageResponse,
+    SeparateFleetsRequest,
+    SeparateFleetsResponse,
+    SetBackupTargetRequest,
+    SetBackupTargetResponse,
+    SetCompatibilityRequest,
+    SetCompatibilityResponse,
+    SetDomainRequest,
+    SetDomainResponse,
+    SetLoginProviderRequest,
+    SetLoginProviderResponse,
+    SetMovePolicyRequest,
+    SetMovePolicyResponse,
+    SetPlacementPolicyRequest,
+    SetPlacementPolicyResponse,
+    SetScheduleRequest,
+    SetScheduleResponse,
+    SetSecretRequest,
+    SetSecretResponse,
+    StartAgentRequest,
+    StartAgentResponse,
+    StartBackupRequest,
+    StartBackupResponse,
+    StartRebalanceRequest,
+    StartRebalanceResponse,
+    StopAgentRequest,
+    StopAgentResponse,
+    StopChangeRequest,
+    StopChangeResponse,
+    SubmitTaskRequest,
+    SubmitTaskResponse,
+    SuspendFleetRequest,
+    SuspendFleetResponse,
+    TailAgentLogsRequest,
+    TailAgentLogsResponse,
+    TakeOverConversationRequest,
+    TakeOverConversationResponse,
+    TestNotifierRequest,
+    TestNotifierResponse,
+    UnblockGuestRequest,
+    UnblockGuestResponse,
+    UncordonNodeRequest,
+    UncordonNodeResponse,
+    UndoBotEditRequest,
+    UndoBotEditResponse,
+    UndoChangeRequest,
+    UndoChangeResponse,
+    UpdateAgentRequest,
+    UpdateAgentResponse,
+    UpdateFleetAndAgentsRequest,
+    UpdateFleetAndAgentsResponse,
+    UpdateFleetRequest,
+    UpdateFleetResponse,
+    UploadHomeRequest,
+    UploadHomeResponse,
+    UploadTaskFilesRequest,
+    UploadTaskFilesResponse,
+    WaitForAgentsRequest,
+    WaitForAgentsResponse,
+    WaitForChangeRequest,
+    WaitForChangeResponse,
+    WaitForPurgeRequest,
+    WaitForPurgeResponse,
+    WaitForTaskRequest,
+    WaitForTaskResponse,
+    WatchRequest,
+    WatchResponse,
+    WatchWaitRequest,
+    WatchWaitResponse,
+);
