@@ -14,12 +14,16 @@ fn git(args: &[&str]) -> Option<String> {
 }
 
 fn main() {
+    // Tests start the program thousands of times, and relocating it is a large part of each start.
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     let number = env!("CARGO_PKG_VERSION");
     // A build that checkouts share must not watch the files of git, or each commit would compile.
-    if let Some(commit) = option_env!("FLEET_CODE_COMMIT")
-        && std::env::var("PROFILE").is_ok_and(|profile| profile == "debug")
-    {
-        println!("cargo::rustc-env=FLEET_VERSION={number}+{commit}");
+    if let Some(commit) = option_env!("FLEET_CODE_COMMIT") {
+        // A source archive has no commit.
+        let separator: &str = if commit.is_empty() { "" } else { "+" };
+        println!("cargo::rustc-env=FLEET_VERSION={number}{separator}{commit}");
         println!("cargo::rerun-if-changed=build.rs");
         return;
     }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
 use fleet_home::Skip;
@@ -146,18 +146,17 @@ impl Runtimes {
         directories: &[PathBuf],
         variables: &BTreeMap<String, String>,
     ) -> Result<Self, RuntimeError> {
-        let mut definitions = BTreeMap::new();
-        for text in BUILT_IN {
-            let text = Text { name: "(built in)".into(), text: text.into() };
-            let (name, definition) = parse(&text)?;
-            definitions.insert(name, definition);
-        }
-        let built_in: Vec<Definition> = definitions.values().cloned().collect();
+        // A daemon loads the definitions several times while it starts.
+        static PARSED: LazyLock<BTreeMap<RuntimeName, Definition>> = LazyLock::new(|| {
+            let texts = BUILT_IN.map(|text| Text { name: "(built in)".into(), text: text.into() });
+            texts.map(|text| parse(&text).expect("tests load the built-in definitions")).into()
+        });
+        let mut definitions: BTreeMap<RuntimeName, Definition> = PARSED.clone();
         for directory in directories {
             for path in files(directory)? {
                 let text: Text = Text::read(&path, TEXT_BYTES_MAX)?;
                 let (name, mut definition) = parse(&text)?;
-                for other in &built_in {
+                for other in PARSED.values() {
                     inherit(&mut definition, other);
                 }
                 let content: String = toml::document(&text)?.root.into_json().to_string();

@@ -94,8 +94,14 @@ impl Args {
 
     /// Reads the words of a command line, with the program's name as the first.
     fn read_from(typed: Vec<OsString>) -> Result<Self, clap::Error> {
-        let words = habits::understood(&Self::command(), typed);
-        Self::try_parse_from(&words).map_err(|refusal| {
+        let mut cli: clap::Command = Self::command();
+        let words = habits::understood(&cli, typed);
+        // `try_parse_from` would define all commands a second time.
+        let parsed = cli.try_get_matches_from_mut(&words).and_then(|mut matches| {
+            clap::FromArgMatches::from_arg_matches_mut(&mut matches)
+                .map_err(|error| error.format(&mut cli))
+        });
+        parsed.map_err(|refusal| {
             // Only a call that shows help spends the time to order the help.
             let refusal: clap::Error = match refusal.kind() {
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
