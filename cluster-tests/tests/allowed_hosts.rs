@@ -8,7 +8,7 @@ use std::{
 
 use cluster_tests::{CALM, Cluster, binary, checkout, release, until};
 
-use crate::{models::shell, upgrade::LAST_RELEASE};
+use crate::{models::shell, upgrade::FOURTH_RELEASE};
 
 const CLIENT: &str = include_str!("../agents/internet/client.py");
 
@@ -219,7 +219,7 @@ fn mutant_a_proxy_that_ignores_the_lease_is_noticed() {
 }
 
 #[test]
-fn a_worker_of_the_last_release_runs_no_agent_with_a_list() {
+fn slow_a_worker_of_the_fourth_release_runs_no_agent_with_a_list() {
     let mut cluster = crate::secrets::with_worker();
     cluster.ok(&["node", "uncordon", "n1"]);
     let restart = |cluster: &mut Cluster, program: PathBuf| {
@@ -228,7 +228,7 @@ fn a_worker_of_the_last_release_runs_no_agent_with_a_list() {
         cluster.start(2);
     };
     cluster.ok(&["fleet", "create", "f", "--allow-host", "a.test"]);
-    restart(&mut cluster, release(LAST_RELEASE));
+    restart(&mut cluster, release(FOURTH_RELEASE));
     let manifest = "fleets: {f: {agents: {planned: {runtime: exec, command: [sleep, infinity]}}}}";
     let is_refused = |cluster: &Cluster| {
         let said = cluster.cli_with(&["plan", "-"], manifest);
@@ -238,6 +238,6 @@ fn a_worker_of_the_last_release_runs_no_agent_with_a_list() {
     restart(&mut cluster, binary());
     until(30, "the upgrade", || (!is_refused(&cluster)).then_some(()));
     cluster.create_sleeper("f/a");
-    restart(&mut cluster, release(LAST_RELEASE));
+    restart(&mut cluster, release(FOURTH_RELEASE));
     until(30, "a refused registration", || cluster.log(2).contains("older version").then_some(()));
 }

@@ -12,6 +12,7 @@ use crate::{
     overview::{Running, at_switch},
 };
 
+mod fifth_release;
 mod fourth_release;
 
 /// Fields of an agent that follow from its process, which the power cut ended.

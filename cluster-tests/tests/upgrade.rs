@@ -9,8 +9,12 @@ use std::{
 use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
-/// Commit of the last release. `scripts/test` builds no other release without `--long`.
-pub const LAST_RELEASE: &str = "fc3ad30";
+/// Commit of the last release. Only slow tests may use another release.
+pub const LAST_RELEASE: &str = "2667f8a";
+/// Version of the apply rules of the last release.
+const LAST_RULES: u32 = 11;
+/// Commit of the last release without allowed hosts, and without a CA for backups.
+pub const FOURTH_RELEASE: &str = "fc3ad30";
 /// Number of nodes. Three of them vote, and the last one is a worker.
 pub const NODES: u32 = 4;
 
@@ -24,7 +28,9 @@ fn create_agents(cluster: &Cluster) -> Vec<String> {
         for number in 1..=NODES {
             let agent = format!("f/{class}{number}");
             let create = ["agent", "create", &agent, "--runtime", "exec", "--class", class];
-            let rest = ["--secret-env", "KEY=key", "--", &program, &stamps];
+            // The margins of the default leases exceed a second, so rarer stamps show an overlap.
+            let rest =
+                ["--env=STAMP_PAUSE_MS=25", "--secret-env", "KEY=key", "--", &program, &stamps];
             cluster.ok(&[&create[..], &rest].concat());
             shell(cluster, &agent, &format!("echo {agent} > note"));
             agents.push(agent);
@@ -132,6 +138,68 @@ fn a_running_cluster_is_upgraded_node_by_node() {
     upgrade.finish();
 }
 
+/// Lets a host join through a voter, and checks that the host has got the state as a snapshot.
+fn join_by_snapshot(cluster: &mut Cluster, host: u32, through: u32) {
+    let joined = cluster.join_at(host, &cluster.token(&[]), &format!("10.87.0.{through}:7400"));
+    assert_eq!(joined.code, 0, "{joined:?}");
+    cluster.start(host);
+    until(60, &format!("the vote of n{host}"), || {
+        cluster.nodes()?.into_iter().find(|it| it.display_name == format!("n{host}") && it.votes)
+    });
+    let snapshots = fs::read_dir(cluster.folder(host, "data").join("raft/snapshots"));
+    assert_eq!(snapshots.unwrap().count(), 1, "snapshots of n{host}");
+}
+
+/// Restarts leaders with a handover until `host` leads, and checks that it has all fleets.
+fn assert_leads_with(cluster: &mut Cluster, host: u32, fleets: &[&str]) {
+    until(90, &format!("n{host} as the leader"), || {
+        let leader = cluster.leader();
+        if leader != host {
+            cluster.end(leader, "TERM");
+            cluster.start(leader);
+        }
+        (leader == host).then_some(())
+    });
+    fleets.iter().for_each(|fleet| drop(cluster.ok(&["fleet", "get", fleet])));
+}
+
+#[test]
+fn voters_of_both_releases_send_each_other_snapshots() {
+    let old = release(LAST_RELEASE);
+    let mut cluster = Cluster::hosts(4);
+    [1, 2, 4].into_iter().for_each(|host| cluster.set_program(host, &old));
+    let mut cluster = cluster.form(1, "default");
+    cluster.ok(&["fleet", "create", "early"]);
+
+    // A restored voter has no log, so each later voter needs a snapshot.
+    let backup = cluster.shared().join("cluster.backup");
+    let backup = backup.to_str().unwrap();
+    cluster.ok(&["backup", "export-state", backup]);
+    let code = cluster.on(1, &["backup", "code"], "").out;
+    cluster.power_off(1);
+    let restore = ["restore", backup, "--advertise", "10.87.0.2", "--name", "n2", "--no-start"];
+    fs::remove_file(cluster.context()).unwrap();
+    let said = cluster.on_with(2, &[], &restore, &format!("{}\nn1\ndone\n", code.trim()));
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(2);
+    cluster.wait_active(1);
+
+    join_by_snapshot(&mut cluster, 3, 2);
+    cluster.point_at(&[2, 3]);
+    assert_leads_with(&mut cluster, 3, &["early"]);
+    cluster.ok(&["fleet", "create", "late"]);
+    join_by_snapshot(&mut cluster, 4, 3);
+    cluster.point_at(&[2, 3, 4]);
+    assert_leads_with(&mut cluster, 4, &["early", "late"]);
+
+    // This build opens the snapshot and the log that the release has stored.
+    cluster.end(4, "KILL");
+    cluster.set_program(4, &binary());
+    cluster.start(4);
+    cluster.wait_active(3);
+    assert_leads_with(&mut cluster, 4, &["early", "late"]);
+}
+
 /// A running cluster on its way from a release to the present build.
 pub struct Upgrade {
     pub cluster: Cluster,
@@ -139,6 +207,8 @@ pub struct Upgrade {
     old_program: PathBuf,
     old_version: String,
     new_version: String,
+    /// True if this build has later apply rules than the release.
+    raises_rules: bool,
     /// The nodes that run the release.
     old_nodes: BTreeSet<u32>,
 }
@@ -155,6 +225,7 @@ impl Upgrade {
             old_program,
             old_version: until(30, "the nodes", || cluster.nodes()).remove(0).version,
             new_version: cluster.ok(&["version"]).trim().replace("fleet-cluster ", ""),
+            raises_rules: commit != LAST_RELEASE || fleet_core::rules::RULES > LAST_RULES,
             old_nodes: (1..=NODES).collect(),
             cluster,
         }
@@ -216,7 +287,9 @@ impl Upgrade {
             }
         }
         // The entry that raises the rules can reach n1 after the last voter has become active.
-        until(30, "the mark of the new rules on n1", || self.have_rules_risen().then_some(()));
+        until(30, "the mark of the new rules on n1", || {
+            (self.have_rules_risen() == self.raises_rules).then_some(())
+        });
     }
 
     /// Restarts all agents, cuts the power of a node, and checks that no agent has ever run twice.

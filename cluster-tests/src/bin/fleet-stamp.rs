@@ -23,7 +23,7 @@ use std::{
 use cluster_tests::oracle::now_ns;
 use memmap2::MmapMut;
 
-/// Pause between two records. `CALM` applies until GO exists, and `BUSY` afterwards.
+/// Pause between two records. `CALM` applies until GO exists, and then `BUSY` or `STAMP_PAUSE_MS`.
 const CALM: Duration = Duration::from_millis(500);
 const BUSY: Duration = Duration::from_millis(1);
 
@@ -76,10 +76,12 @@ fn main() -> io::Result<()> {
     stamps[..8].copy_from_slice(&first.to_le_bytes());
     let found = Path::new(&directory).with_extension("homes");
     let mut counts = Counts::find(&found, &agent)?;
+    let pause: Option<u64> = env::var("STAMP_PAUSE_MS").ok().and_then(|ms| ms.parse().ok());
+    let pause: Duration = pause.map_or(BUSY, Duration::from_millis);
     loop {
         counts.step()?;
         stamps[8..].copy_from_slice(&now_ns().to_le_bytes());
         go = go.filter(|go| !Path::new(go).exists());
-        sleep(if go.is_some() { CALM } else { BUSY });
+        sleep(if go.is_some() { CALM } else { pause });
     }
 }

@@ -7,7 +7,7 @@ use cluster_tests::{CALM, Cluster, Said, binary, release, until};
 use super::backup_servers::{S3_KEYS, Server, installed, restic_script};
 use crate::{
     backup_target::{assert_fails, burn_and_restore, create, memory},
-    upgrade::LAST_RELEASE,
+    upgrade::FOURTH_RELEASE,
 };
 
 const LOCATION: &str = "s3:https://10.87.0.254:9000/backups/shop";
@@ -210,7 +210,7 @@ fn a_follower_that_could_not_repair_the_target_is_named() {
 #[test]
 fn backups_go_on_during_an_upgrade_and_a_ca_waits_for_its_end() {
     let mut hosts = Cluster::hosts(3);
-    let old = release(LAST_RELEASE);
+    let old = release(FOURTH_RELEASE);
     (1..=3).for_each(|host| hosts.set_program(host, &old));
     // The guards of a release refuse the long leases of `CALM`.
     let mut cluster = with_agent(hosts.form(3, "default"));

@@ -2,7 +2,9 @@
 
 use cluster_tests::{Cluster, binary, host_of, release, until};
 
-use crate::upgrade::{NODES, Upgrade, assert_nodes_work_together, install, processes, shell};
+use crate::upgrade::{
+    FOURTH_RELEASE, NODES, Upgrade, assert_nodes_work_together, install, processes, shell,
+};
 
 /// Commit of the last release without grants, routes and checks of ports.
 const SECOND_RELEASE: &str = "61913fe";
@@ -49,6 +51,15 @@ fn a_cluster_of_the_second_release_is_upgraded_node_by_node() {
 #[test]
 fn a_cluster_of_the_third_release_is_upgraded_node_by_node() {
     upgrade_node_by_node(Cluster::hosts(NODES).timers("change_trial_ms = 500"), THIRD_RELEASE);
+}
+
+#[test]
+fn a_cluster_of_the_fourth_release_is_upgraded_node_by_node() {
+    let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
+    let mut upgrade = Upgrade::begin(hosts, FOURTH_RELEASE);
+    upgrade.lose_leaders_of_both_releases();
+    upgrade.upgrade_old_nodes();
+    upgrade.finish();
 }
 
 #[test]

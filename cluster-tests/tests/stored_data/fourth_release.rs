@@ -17,16 +17,15 @@ use crate::{
 
 const ARCHIVE: &str = "data-fc3ad30.tar.xz";
 
-fn path_of(stored: &TempDir, file: &str) -> String {
+pub fn path_of(stored: &TempDir, file: &str) -> String {
     stored.path().join(file).to_str().unwrap().to_owned()
 }
 
-fn json_of(stored: &TempDir, file: &str) -> Value {
+pub fn json_of(stored: &TempDir, file: &str) -> Value {
     serde_json::from_str(&text_of(stored, file)).unwrap()
 }
 
-/// Compares the audit, the events and the bill with their stored output, and uses both grants.
-fn assert_records_and_grants(cluster: &Cluster, stored: &TempDir) {
+pub fn assert_audit_and_events(cluster: &Cluster, stored: &TempDir) {
     for (command, list) in [("audit", "entries"), ("events", "events")] {
         let present = cluster.json(&[command, "--limit", "200"]);
         let present = present[list].as_array().unwrap();
@@ -34,6 +33,11 @@ fn assert_records_and_grants(cluster: &Cluster, stored: &TempDir) {
             assert!(present.iter().any(|it| differences("", record, it).is_empty()), "{record}");
         }
     }
+}
+
+/// Compares the audit, the events and the bill with their stored output, and uses both grants.
+fn assert_records_and_grants(cluster: &Cluster, stored: &TempDir) {
+    assert_audit_and_events(cluster, stored);
     let bill = cluster.ok(&["usage", "--month", "2026-12", "-o", "csv"]);
     // The first two columns have the days of the query.
     let sums = |bill: &str| -> Vec<String> {
@@ -168,6 +172,20 @@ fn an_agent_continues_from_its_copy() {
     assert_home_of_follow(&cluster, "kept/follow", "after the backups");
 }
 
+/// Restores the stored backup of a repository, with the password in a file, and starts the node.
+pub fn restore_on_first_host(cluster: &mut Cluster, stored: &TempDir, folder: &str, file: &str) {
+    let repository = path_of(stored, folder);
+    let context = cluster.context();
+    let restore = ["--context", context.to_str().unwrap(), "restore"];
+    let source = ["--from", &repository, "--backup", &text_of(stored, "backup-id.txt")];
+    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
+    let typed = format!("{}\nn1\nn2\nn3\ndone\n", text_of(stored, file));
+    let said = cluster.on(1, &[&restore[..], &source, &place].concat(), &typed);
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(1);
+    cluster.wait_active(1);
+}
+
 #[test]
 fn backups_from_before_and_after_a_new_key_are_opened() {
     let stored = unpacked(ARCHIVE);
@@ -177,16 +195,7 @@ fn backups_from_before_and_after_a_new_key_are_opened() {
     assert_eq!(checked.code, 0, "{checked:?}");
     assert!((checked.out + &checked.err).contains("6 agents, 2 fleets"));
 
-    let repository = path_of(&stored, "runtimes/backup-fc3ad30");
-    let context = cluster.context();
-    let restore = ["--context", context.to_str().unwrap(), "restore"];
-    let source = ["--from", &repository, "--backup", &text_of(&stored, "backup-id.txt")];
-    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
-    let typed = format!("{}\nn1\nn2\nn3\ndone\n", text_of(&stored, "backup-password.txt"));
-    let said = cluster.on(1, &[&restore[..], &source, &place].concat(), &typed);
-    assert_eq!(said.code, 0, "{said:?}");
-    cluster.start(1);
-    cluster.wait_active(1);
+    restore_on_first_host(&mut cluster, &stored, "runtimes/backup-fc3ad30", "backup-password.txt");
     // The operator stopped this agent between the backup and the export.
     cluster.ok(&["agent", "stop", "kept/hooks"]);
     assert_same_export(&cluster, &stored);

@@ -16,7 +16,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor, Value};
 use crate::json::descriptor;
 
 /// Version of the API of this build. Raise it after each release.
-pub const API_VERSION: u32 = 11;
+pub const API_VERSION: u32 = 12;
 /// Version of the first release with updates, which every client of an update knows.
 const FIRST_VERSION: u32 = 8;
 

@@ -72,6 +72,7 @@ const RELEASES: &[(u32, &[u8])] = &[
     (8, include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin")),
     (9, include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin")),
     (10, include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin")),
+    (11, include_bytes!("../../../cluster-tests/fixtures/api-2667f8a.bin")),
 ];
 
 fn address() -> core::NodeAddress {
