@@ -12,14 +12,14 @@ use fleet_proto::{
 };
 use fleet_testbed::{Testbed, agent_name, run};
 use futures::{StreamExt, stream};
-use prost_reflect::{
-    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value,
-};
+use prost_reflect::MethodDescriptor;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tonic::{Code, Request, Status, client::Grpc, transport::Channel};
-use tonic_prost::ProstCodec;
+use tonic::Code;
 
-use crate::api::assert_refused;
+use crate::{
+    api::assert_refused,
+    every_method::{methods, naming, refusal},
+};
 
 /// Methods that a worker refuses to everybody, because they carry secrets.
 const FOR_VOTERS: [&str; 6] = [
@@ -30,59 +30,6 @@ const FOR_VOTERS: [&str; 6] = [
     "EditBot",
     "SetBackupTarget",
 ];
-
-/// Returns the public methods that need a credential.
-pub fn methods() -> Vec<MethodDescriptor> {
-    let pool = DescriptorPool::decode(fleet_proto::DESCRIPTORS).unwrap();
-    let services = pool.services().filter(|it| it.package_name() == "fleet.v1");
-    let services = services.filter(|it| it.name() != "JoinService");
-    services.flat_map(|it| it.methods().collect::<Vec<_>>()).collect()
-}
-
-/// Returns a request that names an agent of a fleet wherever a request can name one.
-fn naming(message: &MessageDescriptor, fleet: &str, depth: u32) -> DynamicMessage {
-    let mut request = DynamicMessage::new(message.clone());
-    for field in message.fields().filter(|it| !it.is_map()) {
-        let is_first =
-            |oneof: prost_reflect::OneofDescriptor| oneof.fields().next() == Some(field.clone());
-        let value = match (field.kind(), field.name()) {
-            _ if !field.containing_oneof().is_none_or(is_first) => continue,
-            (Kind::String, "name" | "parent" | "fleet" | "agent" | "names") => {
-                Value::String(format!("fleets/{fleet}/agents/a"))
-            }
-            (Kind::String, "fleet_id") => Value::String(fleet.into()),
-            // Only an admin may state bounds, whichever role the method needs.
-            (_, "bounds") => continue,
-            (Kind::Message(inner), _) if depth > 0 => {
-                Value::Message(naming(&inner, fleet, depth - 1))
-            }
-            _ => continue,
-        };
-        request.set_field(&field, if field.is_list() { Value::List(vec![value]) } else { value });
-    }
-    request
-}
-
-/// Calls a method for a fleet, and returns the refusal of the credential, if there is one.
-async fn refusal(
-    channel: &Channel,
-    method: &MethodDescriptor,
-    fleet: &str,
-    (header, value): (&'static str, &str),
-) -> Option<Status> {
-    let mut request = Request::new(tokio_stream::once(naming(&method.input(), fleet, 2)));
-    request.metadata_mut().insert(header, value.parse().unwrap());
-    let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let mut grpc = Grpc::new(channel.clone());
-    grpc.ready().await.unwrap();
-    let codec = ProstCodec::<DynamicMessage, ()>::default();
-    let status = grpc.streaming(request, path.parse().unwrap(), codec).await.err()?;
-    assert!(
-        !reason(&status).unwrap_or_default().is_empty() && status.code() != Code::Unavailable,
-        "{path}: {status:?}"
-    );
-    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated).then_some(status)
-}
 
 /// Returns the roles of a method in the manual, and the effect of `--fleet`.
 fn documented<'m>(manual: &'m str, method: &MethodDescriptor) -> (&'m str, &'m str) {

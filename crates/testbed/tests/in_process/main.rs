@@ -18,6 +18,7 @@ mod days;
 mod delegation;
 mod domain;
 mod entry_sizes;
+mod every_method;
 mod fencing;
 mod grants;
 mod harness;

@@ -79,7 +79,7 @@ pub(super) fn set(message: &mut DynamicMessage, path: &[FieldDescriptor], value:
 pub(super) async fn allowed(link: &Link) -> Vec<MethodDescriptor> {
     let caller = GrantServiceClient::new(link.clone()).get_caller(GetCallerRequest {}).await;
     let names = caller.unwrap().into_inner().methods;
-    let mut all = crate::grants::methods();
+    let mut all = crate::every_method::methods();
     all.retain(|method| names.iter().any(|name| name == method.name()));
     all
 }
