@@ -3,7 +3,18 @@
 //! All their names begin with the prefix of the cluster, `ftPIDxNUMBER`, where PID is the process
 //! of the test.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    mount::{MntFlags, umount2},
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 
 use crate::{keeper, memory, namespaces::plain};
 
@@ -36,15 +47,24 @@ fn attempt(command: &str) {
 
 /// Kills all processes in the namespaces of a cluster.
 pub(crate) fn kill_processes(prefix: &str) {
-    for name in namespaces_of(prefix) {
-        attempt(&format!("kill -9 $(ip netns pids {name})"));
+    let identity = |path: PathBuf| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    let paths = namespaces_of(prefix).map(|name| Path::new("/run/netns").join(name));
+    let own: Vec<(u64, u64)> = paths.filter_map(identity).collect();
+    for process in fs::read_dir("/proc").unwrap().flatten() {
+        if let Ok(pid) = process.file_name().to_string_lossy().parse()
+            && identity(process.path().join("ns/net")).is_some_and(|it| own.contains(&it))
+        {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
     }
 }
 
 /// Removes the namespaces, the folders in memory and the control groups of a cluster.
 pub(crate) fn remove_namespaces(prefix: &str) {
     for name in namespaces_of(prefix) {
-        attempt(&format!("ip netns del {name}"));
+        let file: PathBuf = Path::new("/run/netns").join(&name);
+        let _ = umount2(&file, MntFlags::MNT_DETACH);
+        let _ = fs::remove_file(file);
         let _ = fs::remove_dir_all(memory(&name));
     }
     keeper::remove_groups(&format!("fleet-tests/{prefix}n*"));
@@ -56,7 +76,7 @@ pub(crate) fn unmount_disks(prefix: &str) {
     let folders = mounts.lines().filter_map(|mount| mount.split(' ').nth(1));
     let own = format!("/var/tmp/fleet-test-{prefix}-");
     for folder in folders.filter(|folder| folder.starts_with(&own)) {
-        attempt(&format!("umount --lazy {folder}"));
+        let _ = umount2(folder, MntFlags::MNT_DETACH);
     }
 }
 
