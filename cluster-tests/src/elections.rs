@@ -1,6 +1,6 @@
-//! Loses a leader on slow machines, for tests and benchmarks.
+//! Loses a leader on slow machines.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -15,8 +15,6 @@ pub struct LeaderLoss {
     pub bystanders: usize,
     /// Number of those agents whose process has ended.
     pub ended: usize,
-    /// Time until the leader's own agents ran elsewhere.
-    pub failover: Duration,
 }
 
 impl Cluster {
@@ -52,15 +50,14 @@ impl Cluster {
         let leader: u32 = self.leader();
         bystanders.retain(|agent| host_of(agent) != leader);
         self.point_at(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
-        let lost = Instant::now();
         self.power_off(leader);
         let ended: usize = count_ended(&bystanders, &self.wait_all_ready(Some(leader)));
-        LeaderLoss { bystanders: bystanders.len(), ended, failover: lost.elapsed() }
+        LeaderLoss { bystanders: bystanders.len(), ended }
     }
 }
 
 /// Returns how many agents of `before` have another process in `after`.
-pub fn count_ended(before: &[Value], after: &[Value]) -> usize {
+fn count_ended(before: &[Value], after: &[Value]) -> usize {
     let is_same = |old: &Value, new: &Value| {
         ["name", "generation", "pid"].iter().all(|key| !old[key].is_null() && old[key] == new[key])
     };

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use cluster_tests::{binary, release};
 
-fn judge(args: &[&str]) -> Command {
+pub fn judge(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
     command
         .args(["--customers", "--profile", "default", "--programs"])
@@ -28,11 +28,6 @@ fn slow_an_upgrade_from_the_last_release_loses_no_message() {
     let old = release(crate::upgrade::LAST_RELEASE);
     let folder = old.parent().unwrap().to_str().unwrap();
     chaos(&["--upgrade-from", folder, "--faults=3", "--only=power-loss"]);
-}
-
-#[test]
-fn slow_everything_at_once_loses_nothing() {
-    chaos(&["--soak", "--rate=30", "--minutes=4"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests that are too slow for every run. `scripts/test --long` runs them.
+//! Tests that are too slow for every run. `scripts/gate` runs them.
 
 mod allowed_hosts;
 mod attachments;
@@ -6,7 +6,6 @@ mod backup_faults;
 mod backup_servers;
 mod backup_tls;
 mod backups;
-mod balance;
 mod benchmarks;
 mod certificates;
 mod delegation;
@@ -27,3 +26,4 @@ mod sticky;
 mod stolen;
 mod upgrade;
 mod webhooks;
+mod witness;

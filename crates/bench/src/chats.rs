@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use cluster_tests::Cluster;
 
 use crate::{
-    callers::{self, AGENTS, App},
+    app::{self, AGENTS, App},
     hosting::{Row, compare},
     median,
     scale::Scale,
@@ -50,7 +50,7 @@ fn load(cluster: &Cluster, app: &App, clients: u32, seconds: u64) -> Result<[Row
 pub(crate) fn run(binary: &Path, earlier: Option<&Path>, seconds: u64, scale: Scale) -> Result<()> {
     println!("\nacknowledged chats that append to a file, each on a new TLS connection\n");
     compare(binary, earlier, |hosts| {
-        let (cluster, tls) = callers::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
+        let (cluster, tls) = app::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
         let app = App::new(&cluster, tls, 1)?;
         // The first chat with an agent creates its file.
         load(&cluster, &app, AGENTS, 1)?;

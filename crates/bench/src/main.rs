@@ -4,15 +4,13 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "figures go to standard output")]
 
+mod app;
 mod batch;
-mod callers;
 mod chats;
 mod costs;
 mod density;
-mod elections;
 mod etcd;
 mod failover;
-mod false_fences;
 mod fence;
 mod fleet;
 mod gateways;
@@ -52,16 +50,8 @@ enum What {
     Throughput,
     /// Time from the death of the leader to the next acknowledged write, compared with etcd
     Failover,
-    /// Agents of sound nodes that end when slow or distant voters lose their leader
-    Elections,
-    /// Number of nodes that are fenced while each daemon has a tenth of a core
-    Starved,
     /// Time from the death of a node to the start of its agents on other nodes
     NodeLost,
-    /// Longest wait of a hundred chats over HTTP while a node loses its power
-    Callers,
-    /// Number of live nodes that are fenced when the network loses and delays packets
-    FalseFences,
     /// Time that agents still execute after their lease has expired
     Fence,
     /// Thousands of agents created and placed in batches
@@ -103,11 +93,11 @@ enum What {
 #[derive(Parser)]
 #[command(name = "cargo xtask bench")]
 struct Args {
-    /// Benchmarks to run [default: all but false-fences]
+    /// Benchmarks to run [default: all]
     what: Vec<What>,
-    /// Folder with the programs to measure [default: the folder of this program]
-    #[arg(long, value_name = "FOLDER")]
-    programs: Option<PathBuf>,
+    /// Folder with the programs to measure [default: those of the packages]
+    #[arg(long, env = "FLEET_BIN_DIR", value_name = "FOLDER")]
+    programs: PathBuf,
     /// Folder with the programs of an earlier release, for the benchmarks that compare with them
     #[arg(long, value_name = "FOLDER")]
     earlier: Option<PathBuf>,
@@ -124,15 +114,15 @@ struct Args {
     /// Repetitions of throughput, batch, starts, moves and their alternatives; the median counts
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
-    /// Number of kills for failover and elections; node-lost makes two fewer
+    /// Number of kills for failover; node-lost makes two fewer
     #[arg(long, default_value_t = 12, default_value_if("tiny", "true", "1"))]
     kills: u32,
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
     profiles: Vec<LeaseProfile>,
-    /// Duration of false-fences, starved and the rest in density, in minutes [default: 60, 10, 10]
-    #[arg(long, default_value_if("tiny", "true", "1"))]
-    minutes: Option<u64>,
+    /// Duration of the rest in density, in minutes
+    #[arg(long, default_value_t = 10, default_value_if("tiny", "true", "1"))]
+    minutes: u64,
     /// Number of gateways for density
     #[arg(long, default_value_t = 4, default_value_if("tiny", "true", "2"))]
     gateways: u32,
@@ -163,22 +153,15 @@ struct Args {
     homes: Vec<homes::Row>,
     #[command(flatten)]
     tasks: tasks::Options,
-    #[command(flatten)]
-    elections: elections::Options,
 }
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    let binary: PathBuf = match &args.programs {
-        Some(folder) => folder
-            .join("fleet-cluster")
-            .canonicalize()
-            .with_context(|| format!("--programs: {} has no fleet-cluster", folder.display()))?,
-        None => std::env::current_exe()?.with_file_name("fleet-cluster"),
-    };
-    // Leave out the benchmark that takes an hour.
-    let all = What::value_variants().iter().copied().filter(|what| *what != What::FalseFences);
-    let what = if args.what.is_empty() { all.collect() } else { args.what.clone() };
+    let missing = || format!("--programs: {} has no fleet-cluster", args.programs.display());
+    let binary: PathBuf =
+        args.programs.join("fleet-cluster").canonicalize().with_context(missing)?;
+    let what =
+        if args.what.is_empty() { What::value_variants().to_vec() } else { args.what.clone() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut failed: Vec<What> = Vec::new();
     for what in what {
@@ -196,14 +179,11 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
     match what {
         What::Throughput => runtime.block_on(throughput(binary, args))?,
         What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
-        What::Elections => elections::run(binary, &args.elections, args.kills)?,
-        What::Starved => elections::starve(binary, args.minutes.unwrap_or(10))?,
-        What::FalseFences => false_fences::run(binary, args.minutes.unwrap_or(60))?,
         What::Starts => starts::run(binary, args.turns)?,
         What::Moves => starts::compare_nodes(binary, args.turns)?,
         What::Density => {
             let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = *args;
-            let minutes = args.minutes.unwrap_or(10);
+            let minutes = args.minutes;
             density::run(
                 binary,
                 &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
@@ -219,7 +199,6 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Growth => growth::run(scale)?,
         What::Imbalance => imbalance::run(scale)?,
         What::Restart => restart::run(binary, args.agents, scale)?,
-        What::Callers => callers::run(binary, scale)?,
         What::Nanobots => nanobots::run(binary, args.nanobots, args.lost_nanobots, args.turns)?,
         What::Tasks => tasks::run(binary, &args.tasks)?,
         What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,

@@ -90,6 +90,9 @@ pub struct Options {
     /// Roles in which the sick node runs each case
     #[arg(long, requires = "sick", value_delimiter = ',', default_value = "leader,follower")]
     roles: Vec<sick::Role>,
+    /// Length of a sick case that must move nothing
+    #[arg(long, requires = "sick", default_value_t = 30, value_name = "SECONDS")]
+    watch: u64,
     /// Idle agents beside the bots of a sick case; 0 skips the wait for an even spread
     #[arg(long, requires = "sick", default_value_t = 26, value_name = "COUNT")]
     idle_agents: u8,

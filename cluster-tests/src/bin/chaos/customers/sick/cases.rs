@@ -1,6 +1,9 @@
 //! The sicknesses of machines, and what the cluster must do about each. Pure.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
+use cluster_tests::cable::Quality;
 
 use crate::customers::record::Channel;
 
@@ -32,6 +35,14 @@ pub enum Case {
     SlowDisk,
     /// Each sync of all daemons takes 250 ms, and the node loses power
     SlowDisksAndLoss,
+    /// Each round trip between nodes takes 150 ms, and the node loses power
+    DistanceAndLoss,
+    /// Each daemon has a tenth of a core
+    Starved,
+    /// Each daemon has a tenth of a core, and the node loses power
+    StarvedAndLoss,
+    /// The cables lose 1 % of the frames between nodes, and delay them by up to 50 ms
+    LossyNetwork,
     /// The daemon's calendar jumps ahead by 30 minutes
     WrongClock,
     /// An agent beside the bots keeps all cores busy
@@ -58,7 +69,19 @@ pub enum Role {
 impl Case {
     /// Returns whether all nodes are hit alike, so that roles make no difference.
     pub fn hits_all(self) -> bool {
-        matches!(self, Self::RebootAll | Self::ProviderOutage)
+        matches!(self, Self::RebootAll | Self::ProviderOutage | Self::Starved | Self::LossyNetwork)
+    }
+
+    /// Returns the cables that the cluster needs from its start; `None` for the kernel's cables.
+    pub fn cables(self) -> Option<Quality> {
+        match self {
+            Self::DistanceAndLoss => Some(Quality { lost_permille: 0, delay_max: Duration::ZERO }),
+            // A frame between two nodes passes two cables.
+            Self::LossyNetwork => {
+                Some(Quality { lost_permille: 5, delay_max: Duration::from_millis(25) })
+            }
+            _ => None,
+        }
     }
 
     /// Returns how often the sickness begins and ends.
@@ -74,7 +97,12 @@ impl Case {
     pub fn forbids_moves(self) -> bool {
         matches!(
             self,
-            Self::SlowDisk | Self::WrongClock | Self::ProcessorHog | Self::ProviderOutage
+            Self::SlowDisk
+                | Self::WrongClock
+                | Self::ProcessorHog
+                | Self::ProviderOutage
+                | Self::Starved
+                | Self::LossyNetwork
         )
     }
 
@@ -109,12 +137,18 @@ impl Case {
             Self::RaftFull => &["NODE_SICK", "NODE_FENCED"],
             Self::DamagedManifest
             | Self::SlowDisksAndLoss
+            | Self::DistanceAndLoss
+            | Self::StarvedAndLoss
             | Self::Flapping
             | Self::TwoLosses
             | Self::Witness => &["NODE_FENCED"],
             Self::SlowDisk => &["NODE_DISK_SLOW"],
             Self::WrongClock => &["CLOCKS_DIFFER"],
-            Self::ProcessorHog | Self::RebootAll | Self::ProviderOutage => &[],
+            Self::ProcessorHog
+            | Self::RebootAll
+            | Self::ProviderOutage
+            | Self::Starved
+            | Self::LossyNetwork => &[],
         }
     }
 }

@@ -113,6 +113,7 @@ pub fn run(
 
 /// Makes a node of a running cluster sick, repairs the node, and returns the times as a text.
 pub fn afflict(run: &mut Run, case: Case, node: u32) -> Result<String> {
+    ensure!(case.cables().is_none(), "{} needs a cluster of its own: use --sick", name(&case));
     let mut row = Row::default();
     run.world.configure(&json!({"closesConnections": case == Case::DnsFails}))?;
     let outcome = round::perform(run, case, node, &mut row);
@@ -146,7 +147,7 @@ fn open<'a>(
     role: Role,
     mutant: Option<&'static str>,
 ) -> Result<(Run<'a>, u32)> {
-    let hosts = Cluster::hosts(NODES).plant(mutant).with_machine_faults();
+    let hosts = Cluster::wired(NODES, case.cables()).plant(mutant).with_machine_faults();
     (1..=NODES).for_each(|node| hosts.set_names_resolve(node, true));
     let cluster = shop::form(hosts, &args.shop, args.profile.of_cluster().0)?;
     let node = if role == Role::Leader { 1 } else { NODES };

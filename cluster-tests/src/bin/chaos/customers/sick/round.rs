@@ -17,8 +17,6 @@ use crate::customers::{
 
 /// Longest time until customers are served again, and until `status` names the node.
 const BAR: Duration = Duration::from_secs(60);
-/// Least length of a sickness that must move nothing. A move would have begun by then.
-const WATCH_MIN: Duration = Duration::from_secs(30);
 /// Messages on each channel after the first answer, because a sender chooses its node by chance.
 const FURTHER_MESSAGES: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(500);
@@ -86,8 +84,9 @@ impl Round<'_, '_> {
         self.run.world.note("the affected bots have left");
         self.run.await_service()?;
         let mut longest = self.elapsed();
+        let watch = Duration::from_secs(self.run.args.shop.watch);
         let mut sent = 0;
-        while sent < FURTHER_MESSAGES || (self.case.forbids_moves() && self.elapsed() < WATCH_MIN) {
+        while sent < FURTHER_MESSAGES || (self.case.forbids_moves() && self.elapsed() < watch) {
             thread::sleep(PAUSE);
             let asked = Instant::now();
             self.run.await_service()?;

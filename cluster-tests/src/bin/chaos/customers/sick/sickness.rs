@@ -24,9 +24,16 @@ use crate::{
 const PROVIDERS: &str = "sport 8088-8089";
 const PROVIDERS_AND_TELEGRAM: &str = "sport 8087-8089";
 const SYNC_DELAY: Duration = Duration::from_millis(250);
+const ROUND_TRIP: Duration = Duration::from_millis(150);
+/// The processor time of a starved daemon, in thousandths of a core.
+const STARVED_MILLICORES: u32 = 100;
 /// Length of an outage of the providers, in which a single sick node would have lost its agents.
 const OUTAGE: Duration = Duration::from_secs(40);
 const HOG: &str = "for _ in $(seq $((2 * $(nproc)))); do while :; do :; done & done; wait";
+
+fn limit_daemons(cluster: &mut Cluster, millicores: Option<u32>) {
+    (1..=NODES).for_each(|node| cluster.limit_processor(node, millicores));
+}
 
 /// A sickness that lasts.
 pub struct Sickness {
@@ -56,6 +63,16 @@ impl Sickness {
                 (1..=NODES).for_each(|each| cluster.delay_syncs(each, SYNC_DELAY));
                 cluster.cut_power(&[node]);
             }
+            Case::DistanceAndLoss => {
+                cluster.set_round_trip(ROUND_TRIP);
+                cluster.cut_power(&[node]);
+            }
+            Case::Starved => limit_daemons(cluster, Some(STARVED_MILLICORES)),
+            Case::StarvedAndLoss => {
+                limit_daemons(cluster, Some(STARVED_MILLICORES));
+                cluster.cut_power(&[node]);
+            }
+            Case::LossyNetwork => {}
             Case::WrongClock => cluster.shift_clock(node, 1_800),
             Case::ProcessorHog => {
                 let create =
@@ -116,11 +133,20 @@ impl Sickness {
                 (1..=NODES).for_each(|each| cluster.delay_syncs(each, Duration::ZERO));
                 power_on(cluster, node);
             }
+            Case::DistanceAndLoss => {
+                cluster.set_round_trip(Duration::ZERO);
+                power_on(cluster, node);
+            }
+            Case::Starved => limit_daemons(cluster, None),
+            Case::StarvedAndLoss => {
+                power_on(cluster, node);
+                limit_daemons(cluster, None);
+            }
             Case::WrongClock => cluster.shift_clock(node, 0),
             Case::ProcessorHog => drop(operate(cluster, &["agent", "delete", "idle/hog"], "")?),
             Case::Flapping => cluster.mend(node),
             Case::TwoLosses | Case::Witness => power_on(cluster, node),
-            Case::RebootAll | Case::ProviderOutage => {}
+            Case::RebootAll | Case::ProviderOutage | Case::LossyNetwork => {}
         }
         Ok(())
     }

@@ -1,14 +1,8 @@
-//! The spread of agents and copies on real nodes, with the default timers.
+//! Two machines and a witness, on real nodes and with the default timers.
 
-use std::time::{Duration, Instant};
-
-use cluster_tests::{Cluster, host_of, read_checkout, until, until_deadline};
-
-/// Time without a move after which the cluster counts as at rest.
-const REST: Duration = Duration::from_secs(60);
+use cluster_tests::{Cluster, host_of, read_checkout, until};
 
 /// The hosts of an agent and of its newest copy.
-#[derive(Debug, PartialEq)]
 struct Place {
     node: u32,
     keeper: u32,
@@ -68,34 +62,6 @@ fn bring_back(cluster: &mut Cluster, host: u32) {
     cluster.mend(host);
     cluster.start(host);
     cluster.wait_active(3);
-}
-
-#[test]
-fn thirty_agents_and_their_copies_spread_after_two_failures() {
-    let cluster = Cluster::hosts(3);
-    (1..=3).for_each(|host| cluster.configure(host, "memory_bytes = 24_000_000_000\n"));
-    let mut cluster = cluster.form(3, "default");
-    create_groups(&cluster, 10);
-    for host in [3, 2] {
-        lose(&mut cluster, host);
-        let after = until(90, "new copies", || places(&cluster));
-        println!("agents and copies after the loss of n{host}: {:?}", counts(&after));
-        bring_back(&mut cluster, host);
-    }
-    let returned = Instant::now();
-    let mut last = Vec::new();
-    let mut changed = returned;
-    until_deadline(300 + REST.as_secs(), "an even spread that lasts", || {
-        let now = places(&cluster)?;
-        if now != last {
-            last = now;
-            changed = Instant::now();
-            println!("after {:.0?}: {:?}", returned.elapsed(), counts(&last));
-        }
-        let is_even = counts(&last).as_flattened().iter().all(|count| (8..=12).contains(count));
-        (is_even && changed.elapsed() >= REST).then_some(())
-    });
-    assert!(last.chunks(3).all(|group| counts(group)[0] == [1; 3]), "{last:?}");
 }
 
 #[test]

@@ -1,40 +1,25 @@
-//! Measures how long chats over HTTP wait while a node loses its power.
+//! A cluster with HTTP listeners, and a client that chats with its agents.
 
 use std::{
     fs,
     io::{Read, Write},
     net::{Ipv4Addr, TcpStream},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
-    thread::{self, JoinHandle},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Cluster, host_of, until};
+use cluster_tests::{Cluster, until};
 use rcgen::{CertifiedKey, KeyPair};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::{median, scale::Scale};
-
-const SESSIONS: u32 = 100;
 pub(crate) const AGENTS: u32 = 12;
-/// Pause of a session between an answer and the next message.
-const PAUSE: Duration = Duration::from_secs(3);
-/// Time in which the sessions chat before the loss.
-const BEFORE: Duration = Duration::from_secs(6);
-/// Time after the loss in which the sessions begin further chats.
-const AFTER: Duration = Duration::from_secs(15);
-/// Longest wait that meets the goal, in seconds.
-const GOAL_SECONDS: f64 = 12.0;
 /// Time after which a client gives up.
 const WAIT_MAX: Duration = Duration::from_secs(180);
 const HOST_NAME: &str = "agents.test";
 const PORT: u16 = 8443;
-
-/// The wait of one chat in seconds, and its outcome.
-type Chat = (f64, Result<()>);
 
 /// A client of the HTTP listener of one node.
 #[derive(Clone)]
@@ -77,18 +62,6 @@ impl App {
         ensure!(answer.starts_with("HTTP/1.1 200") && answer.contains("parcel"), "{answer}");
         Ok(())
     }
-
-    fn chat_until(&self, session: u32, end: Instant) -> Vec<Chat> {
-        thread::sleep(PAUSE * session / SESSIONS);
-        let mut chats: Vec<Chat> = Vec::new();
-        while Instant::now() < end {
-            let began: Instant = Instant::now();
-            let outcome: Result<()> = self.chat(session);
-            chats.push((began.elapsed().as_secs_f64(), outcome));
-            thread::sleep(PAUSE);
-        }
-        chats
-    }
 }
 
 /// Starts three nodes with HTTP listeners and the agents. Also returns the settings of a client.
@@ -115,47 +88,4 @@ pub(crate) fn start(cluster: Cluster, command: &[&str]) -> Result<(Cluster, Clie
     let mut roots: RootCertStore = RootCertStore::empty();
     roots.add(made.cert.der().clone())?;
     Ok((cluster, ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
-}
-
-/// Prints the row of one loss, and returns whether the goal was met.
-fn loss(is_of_leader: bool, scale: Scale) -> Result<bool> {
-    let (mut cluster, tls) = start(Cluster::hosts(3), &["/bin/cat"])?;
-    let leader: u32 = cluster.leader();
-    let lost: u32 = if is_of_leader { leader } else { leader % 3 + 1 };
-    let agents: Vec<Value> = cluster.agents().unwrap_or_default();
-    let moving: usize = agents.iter().filter(|agent| host_of(agent) == lost).count();
-    ensure!(moving > 0, "the node n{lost} has no agent");
-    let app = App::new(&cluster, tls, lost % 3 + 1)?;
-    let end: Instant = Instant::now() + BEFORE + AFTER;
-    let begin = |session: u32| {
-        let app: App = app.clone();
-        thread::spawn(move || app.chat_until(session, end))
-    };
-    // The threads inherit the network of the cluster.
-    let sessions: Vec<JoinHandle<Vec<Chat>>> =
-        cluster.beside(async { (0..scale.pick(SESSIONS, AGENTS)).map(begin).collect() });
-    thread::sleep(BEFORE);
-    cluster.power_off(lost);
-    let (waits, outcomes): (Vec<f64>, Vec<Result<()>>) =
-        sessions.into_iter().flat_map(|it| it.join().expect("no session panics")).unzip();
-    let errors: Vec<anyhow::Error> = outcomes.into_iter().filter_map(Result::err).collect();
-    let longest: f64 = waits.iter().copied().fold(0.0, f64::max);
-    let role: &str = if is_of_leader { "the leader" } else { "a follower" };
-    print!("| {role} | {moving} | {} | {} ", waits.len(), errors.len());
-    println!("| {:.2} | {longest:.1} |", median(waits));
-    if let Some(first) = errors.first() {
-        eprintln!("the first error: {first}");
-    }
-    Ok(errors.is_empty() && scale.passes(longest <= GOAL_SECONDS))
-}
-
-pub(crate) fn run(binary: &Path, scale: Scale) -> Result<()> {
-    let sessions: u32 = scale.pick(SESSIONS, AGENTS);
-    println!("\n{sessions} sessions chat with {AGENTS} agents while a node loses its power\n");
-    println!("| node lost | its agents | chats | errors | median wait s | longest wait s |");
-    println!("|---|---|---|---|---|---|");
-    cluster_tests::use_binary(binary);
-    let met: [bool; 2] = [loss(true, scale)?, loss(false, scale)?];
-    ensure!(met == [true; 2], "a chat failed, or waited for more than {GOAL_SECONDS} s");
-    Ok(())
 }
