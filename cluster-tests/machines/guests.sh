@@ -122,7 +122,7 @@ CONFIG
 # Call this before the guests start, because their slow clocks would find a later certificate not yet valid.
 start_provider() {
   mkdir "$work/provider"
-  ip netns exec "${work##*/}" python3 "$root/cluster-tests/agents/recorder.py" "$work/provider" 0.0.0.0 443 \
+  ip netns exec "${work##*/}" python3 -B "$root/cluster-tests/agents/provider/recorder.py" "$work/provider" 0.0.0.0 443 \
     </dev/null >"$work/provider/log" 2>&1 &
   echo $! >"$work/provider/pid"
   await 30 "the provider did not start" test -e "$work/provider/requests"
@@ -149,13 +149,12 @@ trust_provider() {
 # The kernel is told a rate of the processor's counter that is `slow` times too high, so that all clocks of
 # the guest are slow. Otherwise an emulated node would miss its lease of 6 s.
 boot() {
-  local guest=$1 time=${2:-utc} khz options memory=1G
-  [ ! -d "$work/mnt/openclaw" ] || memory=4G
+  local guest=$1 time=${2:-utc} khz options
   khz=$(awk -v slow="$slow" '/^cpu MHz/ { printf "%d", $4 * 1000 * slow; exit }' /proc/cpuinfo)
   options="root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=n$guest"
   # These options spare the emulator the clearing of pages, and new translations of the same code.
   options+=" init_on_alloc=0 norandmaps"
-  inside qemu-system-x86_64 -accel tcg -cpu qemu64 -m $memory -nodefaults -no-reboot -display none -daemonize \
+  inside qemu-system-x86_64 -accel tcg -cpu qemu64 -m "${memory:-1G}" -nodefaults -no-reboot -display none -daemonize \
     -pidfile "$work/n$guest.pid" -serial "file:$work/n$guest.console" -rtc "base=$time" \
     -kernel "$image/kernel" -initrd "$image/initrd" -append "$options tsc=reliable tsc_early_khz=$khz" \
     -drive "file=$work/n$guest.disk,format=raw,if=virtio,cache=unsafe" \

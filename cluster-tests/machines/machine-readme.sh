@@ -7,6 +7,7 @@ provider_key=sk-key-of-the-test
 
 # Prints the commands of a numbered step in the README's section on three machines: readme_commands NUMBER.
 readme_commands() {
+  report pages.tsv README.md
   awk -v wanted="$1." '
     /^## / { in_section = /three machines/ }
     /^[^ ]/ { in_step = in_section && $1 == wanted }
@@ -68,6 +69,8 @@ unpack_openclaw() {
 
 # OpenClaw from its package answers by the README's unchanged commands, on a machine without Node.js and internet.
 step_runtime() {
+  # shellcheck disable=SC2034
+  local memory=4G slow=$((4 * slow))
   switch_blank_guest_off
   unpack_openclaw
   boot 1

@@ -69,7 +69,7 @@ SCRIPT
 
 # The bot of the tutorial answers on a machine whose checkout and build folder are gone.
 step_git() {
-  local folder
+  local folder slow=$((2 * slow))
   folder=$(mktemp -d "$work/git.XXX")
   switch_blank_guest_off
   copy_checkout "$folder/origin"

@@ -27,10 +27,10 @@ pub fn keep_files_in_memory() {
 /// Gives a cluster a file system of its own, in memory, if other clusters run beside the cluster.
 ///
 /// On a shared disk, each sync waits for the writes of all tests, and a slow sync ends leases.
-/// Slow tests, chaos and benchmarks run alone, and stay on the machine's disk by default.
+/// Chaos, benchmarks and the gate's lone tests stay on the machine's disk by default.
 pub(crate) fn isolate(folder: &Path) {
     if IS_IN_MEMORY.load(Ordering::Relaxed)
-        || env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "long")
+        || env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "alone")
     {
         sh(&format!("mount -t tmpfs -o size=16G,mode=755 tmpfs {}", folder.display()));
     }

@@ -14,7 +14,7 @@ pub mod api;
 pub mod browser;
 pub mod cable;
 mod disks;
-pub mod elections;
+mod elections;
 mod environment;
 mod keeper;
 mod leftovers;
@@ -27,6 +27,7 @@ mod observer;
 mod operator;
 pub mod oracle;
 mod programs;
+pub mod report;
 mod shell;
 pub mod trace;
 pub mod transcript;
@@ -55,7 +56,7 @@ use nix::{
 };
 pub use observer::Observer;
 pub use operator::Operator;
-pub use programs::{binary, checkout, read_checkout, release, use_binary};
+pub use programs::{binary, checkout, harness_program, read_checkout, release, use_binary};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime;
@@ -633,7 +634,7 @@ impl Cluster {
             let homes = stamps.with_extension("homes");
             fs::write(&homes, "").unwrap();
             fs::set_permissions(&homes, fs::Permissions::from_mode(0o666)).unwrap();
-            fs::copy(binary().with_file_name("fleet-stamp"), &program).unwrap();
+            fs::copy(harness_program("fleet-stamp"), &program).unwrap();
         }
         [program, stamps].map(|path| path.to_string_lossy().into_owned())
     }

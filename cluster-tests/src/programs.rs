@@ -7,7 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
-use crate::Cluster;
+use crate::{Cluster, report};
 
 /// The programs of a node.
 const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
@@ -37,8 +37,18 @@ pub fn binary() -> PathBuf {
     Path::new(&folder).join("fleet-cluster")
 }
 
+/// Returns a program of the tests, which the packages lack.
+pub fn harness_program(name: &str) -> PathBuf {
+    let own: PathBuf = env::current_exe().unwrap();
+    // Cargo puts tests into the folder `deps`, below the programs.
+    own.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).unwrap().join(name)
+}
+
 /// Returns the path of a file of this checkout, given relative to its root.
 pub fn checkout(path: &str) -> PathBuf {
+    if path.ends_with(".md") {
+        report::note_page(path);
+    }
     Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
 }
 

@@ -55,7 +55,7 @@ pub fn check(page: &str, command: &str, printed: &str) {
     let lines = printed.lines().filter(|line| !line.starts_with("start the daemon with"));
     let printed = lines.collect::<Vec<_>>().join("\n");
     let printed = printed.as_str();
-    let path = crate::checkout("docs").join(page);
+    let path = crate::checkout(&format!("docs/{page}"));
     let text = fs::read_to_string(&path).expect("the page exists");
     let start = format!("```console\n$ {command}\n");
     let (before, rest) = text.split_once(&start).expect("the page has a block with the command");

@@ -30,6 +30,14 @@ fn only_another_content_gets_a_new_time() {
 }
 
 #[test]
+fn a_source_archive_and_a_shallow_clone_work() {
+    let script = r#"mkdir archive; git -C a archive HEAD | tar -x -C archive
+        run archive 'echo "[$FLEET_CODE_COMMIT]" >one'; cat archive/one; test ! -e archive/.git
+        git clone -q --depth 1 "file://$PWD/a" shallow; run shallow 'cat one'"#;
+    assert_eq!(with_two_clones(script), "[]\nold\n");
+}
+
+#[test]
 fn files_of_the_run_return_and_replace_no_edit() {
     let script = "echo mine >draft
         run a 'echo run | tee one two three >four; mv ../../draft ../../a/two; rm ../../a/three'

@@ -19,6 +19,8 @@ fn the_program_and_its_node_name_the_commit() {
     // A shared build names the last commit that changed code.
     let commit = std::env::var("FLEET_CODE_COMMIT").unwrap_or(commit);
     let version = format!("{}+{}", env!("CARGO_PKG_VERSION"), commit.trim());
+    // A source archive has no commit.
+    let version = version.trim_end_matches('+').to_owned();
     for asked in ["version", "--version"] {
         assert_eq!(cluster.ok(&[asked]), format!("fleet-cluster {version}\n"));
     }

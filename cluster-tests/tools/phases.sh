@@ -12,6 +12,7 @@ read_clocks() {
 # Empties a folder for the reports, and lets the script end with the table: begin_phases FOLDER
 begin_phases() {
   reports=$1
+  export FLEET_REPORTS=$1
   failed_phases=()
   rm -rf "$reports"
   mkdir -p "$reports"
@@ -42,15 +43,6 @@ try_phase() {
   [ $status != 0 ] || return 0
   say "$1 failed"
   failed_phases+=("$1")
-}
-
-# Runs tests, and keeps nextest's JUnit file for the table: run_tests PROFILE [OPTION...]
-run_tests() {
-  local junit=target/nextest/$1/junit.xml status=0
-  rm -f "$junit"
-  cargo xtask test --profile "$@" || status=$?
-  [ ! -f "$junit" ] || mv "$junit" "$reports/${current_phase// /-}.xml"
-  return $status
 }
 
 end_phases() {

@@ -37,15 +37,16 @@ can_make_group() {
     mkdir "$group" && rmdir "$group"
 }
 
-check_rust() {
-  local wanted found
-  wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-  found=$(rustc --version 2>/dev/null | cut -d ' ' -f 2) || true
+rust_wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+rust_found=$(rustc --version 2>/dev/null | cut -d ' ' -f 2) || true
+
+check_linters() {
   # Each release of Clippy has new warnings, and a warning fails the run.
-  require "Rust $wanted (found: ${found:-none}): install https://rustup.rs, and set RUSTUP_TOOLCHAIN=$wanted" \
-    test "${found%.*}" = "$wanted"
+  require "Rust $rust_wanted for the linters (found: ${rust_found:-none}): set RUSTUP_TOOLCHAIN=$rust_wanted" \
+    test "${rust_found%.*}" = "$rust_wanted"
   require "Clippy: run rustup component add clippy" cargo clippy --version
   require "rustfmt: run rustup component add rustfmt" cargo fmt --version
+  report_lacks
 }
 
 check_kernel() {
@@ -59,19 +60,23 @@ check_kernel() {
     with_file "fallocate -l 1M \$0; mkswap \$0; swapon \$0; swapoff \$0"
 }
 
-# Ends the script if the machine lacks anything: check_prerequisites MODE BUILD_FOLDER RELEASE...
+# Installs packages, and ends the script if the machine still lacks anything: check_prerequisites MODE RELEASE...
 check_prerequisites() {
-  local mode=$1 build=$2 gib=$first_build_gib commit
-  check_rust
+  local mode=$1 build=$CARGO_TARGET_DIR gib=$first_build_gib commit
+  scripts/setup --packages
+  # Only a killed run leaves a quickstart in the build tree.
+  [ ! -d .quickstart/nodes ] || scripts/quickstart down
+  require "Rust $rust_wanted or newer (found: ${rust_found:-none}): install https://rustup.rs" \
+    is_at_least "$rust_wanted" "$rust_found"
   check_kernel
   require "a second processor core" test "$(nproc)" -ge 2
   require "Python 3.11 or newer as python3" is_at_least 3.11 "$(python3 --version | cut -d ' ' -f 2)"
-  require "Node.js 18.18 or newer for ESLint" is_at_least v18.18 "$(node --version)"
+  require "Node.js 18.18 or newer" is_at_least v18.18 "$(node --version)"
   mkdir -p "$build"
   [ ! -e "$build/debug/fleet-cluster" ] || gib=$later_run_gib
   require "$gib GiB of free space in $build: make room, or set FLEET_BUILD_DIR" has_free_gib $gib "$build"
   require "$later_run_gib GiB of free space in /var/tmp" has_free_gib $later_run_gib /var/tmp
-  for commit in "${@:3}"; do
+  for commit in "${@:2}"; do
     [ -d "$build/releases/$commit" ] ||
       require "commit $commit for the upgrade test: run git fetch --unshallow" git cat-file -e "$commit^{commit}"
   done

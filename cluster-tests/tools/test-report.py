@@ -4,9 +4,8 @@ import sys
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
-from xml.etree import ElementTree
 
-SLOWEST_SHOWN: int = 10
+DEAREST_SHOWN: int = 10
 
 
 class Mark(NamedTuple):
@@ -30,18 +29,17 @@ def print_phases(file: Path) -> None:
     print_row("total", marks[0], marks[-1])
 
 
-def print_slowest(folder: Path) -> None:
-    times: list[tuple[float, str]] = [
-        (float(case.get("time", "0")), f"{case.get('classname')} {case.get('name')}")
-        for file in folder.glob("*.xml")
-        for case in ElementTree.parse(file).iter("testcase")
+def print_dearest(file: Path) -> None:
+    rows: list[list[str]] = [line.split("\t") for line in file.read_text().splitlines()] if file.exists() else []
+    times: list[tuple[float, float, str]] = [
+        (float(processor), float(wall), name) for name, result, wall, processor in rows if result != "unfinished"
     ]
     if times:
-        print(f"\n{'WALL':>8}  SLOWEST OF {len(times)} TESTS")
-    for seconds, name in sorted(times, reverse=True)[:SLOWEST_SHOWN]:
-        print(f"{seconds:>6.1f} s  {name}")
+        print(f"\n{'PROCESSOR':>9}{'WALL':>9}  DEAREST OF {len(times)} TESTS IN {file}")
+    for processor, wall, name in sorted(times, reverse=True)[:DEAREST_SHOWN]:
+        print(f"{processor:>7.1f} s{wall:>7.1f} s  {name}")
 
 
 if __name__ == "__main__":
     print_phases(Path(sys.argv[1]) / "phases.tsv")
-    print_slowest(Path(sys.argv[1]))
+    print_dearest(Path(sys.argv[1]) / "tests.tsv")

@@ -2,7 +2,7 @@
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # The files from which cargo builds the programs, as git's pathspecs.
-code_paths=(crates proto third_party Cargo.toml Cargo.lock ':!*.md')
+code_paths=(crates proto Cargo.toml Cargo.lock ':!*.md' ':!crates/'{bench,sim,testbed,xtask} ':(exclude,glob)crates/*/tests/**')
 # The folder in which all checkouts of this machine build and test, see `in-build-tree`.
 build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/fleet-cluster}")
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
@@ -310,33 +310,4 @@ install_runtimes_of_tests() {
     version=$(newest_lock "$name")
     install_current "$name" "$runtimes_of_tests/$name-$version" "$version"
   done
-}
-
-# Installs the S3 and SSH servers and the newer restic of the slow backup tests into the build folder.
-#
-# They come from conda-forge, because Debian lacks SeaweedFS and MinIO, and would start its SSH server as a service.
-install_backup_servers() {
-  local into=${CARGO_TARGET_DIR:-$root/target}/backup-servers
-  [ -x "$into/bin/minio" ] && [ -x "$into/bin/sshd" ] && [ -x "$into/new-restic/restic" ] && return
-  command -v micromamba >/dev/null 2>&1 ||
-    die "micromamba is missing, which installs the servers for the backup tests: see https://mamba.readthedocs.io"
-  say "installing SeaweedFS, MinIO, OpenSSH, rclone and restic into $into"
-  micromamba create --yes --quiet --prefix "$into" --override-channels --channel conda-forge \
-    seaweedfs=4.18 minio-server=2025.01.20 'openssh>=9.8' rclone restic=0.18 >&2 || die "micromamba did not install the servers"
-  # Tests put this folder on the PATH, so it has no other program.
-  mkdir -p "$into/new-restic" && ln -sf ../bin/restic "$into/new-restic/restic"
-}
-
-litellm_version=1.108.22
-litellm_of_tests=${CARGO_TARGET_DIR:-$root/target}/litellm-$litellm_version
-
-# Installs the LiteLLM that the slow tests put behind a model route.
-install_litellm() {
-  [ ! -x "$litellm_of_tests/bin/litellm" ] || return 0
-  say "installing LiteLLM $litellm_version into $litellm_of_tests"
-  /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || need python3-venv ensurepip
-  # Agents must be able to execute the interpreter, so it is the one of the system.
-  /usr/bin/python3 -m venv "$litellm_of_tests"
-  "$litellm_of_tests/bin/pip" install --quiet "litellm[proxy]==$litellm_version" ||
-    die "pip did not install LiteLLM"
 }

@@ -17,10 +17,10 @@ pub const S3_KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "fleet"), ("AWS_SECRET_ACCESS_KEY", "secret-of-the-test-bucket")];
 pub const S3_LOCATION: &str = "s3:http://10.87.0.254:8333/backups/shop";
 
-/// Returns a path in the build folder, where `scripts/test --long` installs programs.
+/// Returns a path in the build folder, where `scripts/gate` installs programs.
 pub fn installed(path: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(path);
-    assert!(path.exists(), "{} is missing: run `scripts/test --long backups`", path.display());
+    assert!(path.exists(), "{} is missing: run `scripts/gate --build`", path.display());
     path
 }
 

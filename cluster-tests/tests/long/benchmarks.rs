@@ -6,11 +6,11 @@ use std::{
     process::Command,
 };
 
-use cluster_tests::binary;
+use cluster_tests::{binary, harness_program};
 
 /// Returns whether the benchmarks have succeeded, and their output.
 fn bench(args: &[&str]) -> (bool, String) {
-    let output = Command::new(binary().with_file_name("fleet-bench")).args(args).output().unwrap();
+    let output = Command::new(harness_program("fleet-bench")).args(args).output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.success(), text)
 }
@@ -32,8 +32,7 @@ macro_rules! tiny_runs {
 }
 
 tiny_runs! {
-    throughput failover elections starved
-    node_lost callers false_fences fence batch manifest leases snapshot growth imbalance
+    throughput failover node_lost fence batch manifest leases snapshot growth imbalance
     restart reach homes starts moves density tasks nanobots hosting chats
 }
 

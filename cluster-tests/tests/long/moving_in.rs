@@ -1,6 +1,6 @@
 //! A real OpenClaw moves in with its scheduled job, and takes the configurations of the examples.
 //!
-//! `FLEET_OPENCLAW` names the installation, which `scripts/test --long` makes.
+//! `FLEET_OPENCLAW` names the installation, which `scripts/gate` makes.
 
 use std::{fs, path::PathBuf, process::Command};
 

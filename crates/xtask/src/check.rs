@@ -1,8 +1,14 @@
 //! Implements `cargo xtask check`, `doc`, `fix` and `bench`.
 
-use std::{env, ffi::OsStr, path::Path, process::Command, time::Instant};
+use std::{
+    env,
+    ffi::OsStr,
+    path::Path,
+    process::{Command, Output, Stdio},
+    time::Instant,
+};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 
 use crate::{architecture, dependencies, folders, gen_proto, test, tidy};
 
@@ -33,21 +39,11 @@ pub fn cargo(root: &Path, args: &[&str], variables: &[(&str, &str)]) -> Result<(
     Ok(())
 }
 
-/// Cargo features that let tests plant mistakes in the code they test.
-pub const PLANTED: &str = "fleet-mutants/planted,fleet-sim/planted";
-
-/// Packages with the programs that run on a node.
-const OURS: [&str; 10] = [
-    "-p",
-    "fleet-cluster",
-    "-p",
-    "fleet-guard",
-    "-p",
-    "fleet-init",
-    "-p",
-    "fleet-process",
-    "-p",
-    "fleet-runner",
+/// The packages and features of the tests, as in the alias `build-tests` of `.cargo/config.toml`.
+pub const TESTED: [&str; 3] = [
+    "--workspace",
+    "--no-default-features",
+    "--features=fleet-cluster/server,fleet-mutants/planted,fleet-sim/planted",
 ];
 
 /// The tests of a check: all tests without a cluster, and the cluster tests that compare
@@ -73,7 +69,11 @@ pub fn run(root: &Path, no_tests: bool, no_scripts: bool) -> Result<()> {
         bail!(".ci/lint failed");
     }
     cargo(root, &["fmt", "--all", "--check"], &[])?;
-    cargo(root, &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"], &[])?;
+    cargo(
+        root,
+        &[&["clippy"], &TESTED[..], &["--all-targets", "--", "-D", "warnings"]].concat(),
+        &[],
+    )?;
     if !no_tests {
         test::nextest(root, &["--filterset", TESTS_OF_A_CHECK])?;
     }
@@ -87,14 +87,25 @@ pub fn doc(root: &Path) -> Result<()> {
     cargo(root, &["doc", "--workspace", "--no-deps", "--document-private-items"], &warnings)
 }
 
-/// Builds the release binaries and measures them. The program that creates the load is a release
-/// build as well; otherwise the benchmark would measure a slow client.
+/// Returns the folder with the programs of the packages, and builds the packages if necessary.
+fn packaged_programs(root: &Path) -> Result<String> {
+    let mut script: Command = command(root.join("cluster-tests/tools/build-packages"));
+    let built: Output = script.stderr(Stdio::inherit()).output()?;
+    ensure!(built.status.success(), "the packages were not built; the reason stands above");
+    Ok(format!("{}/programs", String::from_utf8(built.stdout)?.trim()))
+}
+
+/// Measures the programs of the packages. The program that creates the load is optimised as well;
+/// otherwise the benchmark would measure a slow client.
 pub fn bench(root: &Path, args: &[String]) -> Result<()> {
-    let bench = ["-p", "fleet-bench", "-p", "cluster-tests"];
-    cargo(root, &[&["build", "--release"], &OURS[..], &bench[..]].concat(), &[])?;
-    let run = ["run", "--release", "-q", "-p", "fleet-bench", "--"];
-    let args: Vec<&str> = run.into_iter().chain(args.iter().map(String::as_str)).collect();
-    cargo(root, &args, &[])
+    let harness = ["-pfleet-bench", "--bin=fleet-bench", "-pcluster-tests", "--bin=fleet-stamp"];
+    cargo(root, &[&["build", "--release"], &harness[..]].concat(), &[])?;
+    let mut bench: Command = command(env::var("CARGO_TARGET_DIR")? + "/release/fleet-bench");
+    if !args.iter().any(|word| word.starts_with("--programs")) {
+        bench.env("FLEET_BIN_DIR", packaged_programs(root)?);
+    }
+    ensure!(bench.args(args).status()?.success(), "a benchmark failed");
+    Ok(())
 }
 
 /// Regenerates the generated code and formats all code.

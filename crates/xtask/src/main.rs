@@ -55,7 +55,7 @@ enum Chore {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// Measures the release build and compares it with alternatives.
+    /// Measures the programs of the packages, and compares them with alternatives.
     Bench {
         /// Arguments of the program; --help lists them.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -77,8 +77,7 @@ fn main() -> Result<()> {
     let package = env::var_os("CARGO_MANIFEST_DIR").context("run it by `cargo xtask`")?;
     let root = PathBuf::from(package).join("../..").canonicalize()?;
     let chore: Chore = Chore::parse();
-    let stays_in_checkout: bool =
-        matches!(chore, Chore::Fix | Chore::GenProto | Chore::Bench { .. });
+    let stays_in_checkout: bool = matches!(chore, Chore::Fix | Chore::GenProto);
     if !stays_in_checkout && env::var_os("FLEET_IN_BUILD_TREE").is_none() {
         return continue_in_build_tree(&root);
     }

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use crate::check::{PLANTED, cargo};
+use crate::check::{TESTED, cargo};
 
 /// Number of slots for each core. `.config/nextest.toml` says how many slots a test takes.
 const SLOTS_PER_CORE: usize = 5;
@@ -44,19 +44,14 @@ pub fn run(root: &Path, args: &Args) -> Result<()> {
     if chosen.is_empty() {
         // `--doc` would compile every library again, also with `doctest = false`. Only the names of
         // examples match this filter.
-        cargo(
-            root,
-            &["test", "--quiet", "--workspace", "--features", PLANTED, "--", "(line"],
-            &[],
-        )?;
+        cargo(root, &[&["test", "--quiet"], &TESTED[..], &["--", "(line"]].concat(), &[])?;
     }
     Ok(())
 }
 
 /// Builds the programs and the tests. Returns the folder of the programs.
 pub fn build(root: &Path) -> Result<PathBuf> {
-    // The programs get the same features as the tests, so that each crate is compiled once.
-    cargo(root, &["build", "--workspace", "--bins", "--tests", "--features", PLANTED], &[])?;
+    cargo(root, &["build-tests"], &[])?;
     Ok(env::current_exe()?.parent().context("no folder of the programs")?.to_owned())
 }
 
@@ -72,7 +67,9 @@ pub fn run_program(root: &Path, program: &str, args: &[String]) -> Result<()> {
 /// planted mistakes of this build.
 pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
     let built: PathBuf = build(root)?;
-    let is_long: bool = chosen.windows(2).any(|pair| pair == ["--profile", "long"]);
+    let is_long: bool =
+        chosen.windows(2).any(|pair| matches!(pair, ["--profile", "long" | "alone"]));
+    let runner: String = format!("target.'cfg(unix)'.runner = [{:?}]", built.join("timed"));
     let programs: PathBuf = env::var_os("FLEET_BIN_DIR")
         .filter(|folder| is_long && !folder.is_empty())
         .map_or(built, PathBuf::from);
@@ -81,7 +78,7 @@ pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
     let threads = env::var("NEXTEST_TEST_THREADS");
     let threads = threads.unwrap_or_else(|_| (cores * SLOTS_PER_CORE).to_string());
     // Unit tests that need root are marked as ignored, so that plain `cargo test` leaves them out.
-    let run = ["nextest", "run", "--workspace", "--features", PLANTED, "--run-ignored", "all"];
+    let run = ["nextest", "run", "--run-ignored", "all", "--config", &runner];
     let variables = [("FLEET_BIN_DIR", programs), ("NEXTEST_TEST_THREADS", threads.as_str())];
-    cargo(root, &[&run, chosen].concat(), &variables)
+    cargo(root, &[&run[..], &TESTED, chosen].concat(), &variables)
 }

@@ -1,0 +1,37 @@
+//! Checks that are scripts, as tests, so that nextest schedules them and the gate records them.
+
+use std::{env, process::Command};
+
+use cluster_tests::checkout;
+
+/// Runs a line of Bash in the checkout, and fails unless the line succeeds.
+pub fn run_script(line: &str) {
+    let mut bash = Command::new("bash");
+    // With the variables of a test, cargo would compile dependencies again.
+    for (name, _) in env::vars() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "NEXTEST"].iter().any(|it| name.starts_with(it)) {
+            bash.env_remove(name);
+        }
+    }
+    bash.env_remove("LD_LIBRARY_PATH").current_dir(checkout(""));
+    let status = bash.args(["-euc", line]).status().unwrap();
+    assert!(status.success(), "`{line}` ended with {status}");
+}
+
+macro_rules! script_tests {
+    ($($name:ident: $line:literal,)*) => {$(
+        #[test]
+        fn $name() {
+            $crate::scripts::run_script($line);
+        }
+    )*};
+}
+pub(crate) use script_tests;
+
+script_tests! {
+    the_gate_counts_only_results_of_its_inputs: "python3 -B cluster-tests/gate/test_results.py",
+    slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
+    slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",
+    slow_plain_cargo_test_needs_no_root: "cluster-tests/tools/test-without-root",
+    slow_the_fuzzer_finds_nothing: "fuzz/run --seconds 30",
+}
