@@ -12,7 +12,15 @@ from collections import Counter
 from pathlib import Path
 
 from groups import GROUPS, list_tests, run_tests
-from results import Inputs, Verdict, begin_run, read_inputs, read_verdicts, rows_of, runs_in
+from results import (
+    Inputs,
+    Verdict,
+    begin_run,
+    read_inputs,
+    read_verdicts,
+    rows_of,
+    runs_in,
+)
 
 # The earlier verdicts of the tests that each mode runs.
 DUE: dict[str, set[Verdict]] = {
@@ -89,8 +97,12 @@ def print_results(tests: dict[str, list[str]], verdicts: dict[str, Verdict], fol
 
 def main() -> int:
     options: argparse.Namespace = read_options()
-    subprocess.check_call(["cluster-tests/gate/build", *([] if options.mode == "results" else options.groups)])
-    packages: Path = Path(subprocess.check_output("cluster-tests/tools/build-packages", text=True).strip())
+    command: list[str] = ["cluster-tests/tools/build-packages"]
+    if options.mode == "results":
+        command.append("--find")
+    else:
+        subprocess.check_call(["cluster-tests/gate/build", *options.groups])
+    packages: Path = Path(subprocess.check_output(command, text=True).strip())
     if options.mode == "build":
         print(packages)
         return 0
