@@ -29,7 +29,10 @@ use tonic::{
 };
 use tower::{BoxError, ServiceExt, service_fn};
 
-use crate::identity::Identity;
+use crate::{
+    identity::Identity,
+    network::{self, Socket},
+};
 
 /// Longest time for the handshake of TCP, and again for the handshake of TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,7 +49,7 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 /// Size of the TCP segments that every IP network carries, in bytes (RFC 879).
 const SMALL_SEGMENT_BYTES: u32 = 536;
 
-type Connection = TokioIo<TlsStream<TcpStream>>;
+type Connection = TokioIo<TlsStream<Box<dyn Socket>>>;
 
 /// A failed attempt to connect.
 #[derive(Clone)]
@@ -119,17 +122,19 @@ impl Connector {
         Channel::new(service_fn(move |uri: Uri| connector.clone().connect(uri)), endpoint)
     }
 
-    async fn connect_tcp(&self, uri: Uri) -> Result<TcpStream, BoxError> {
-        if self.has_small_packets {
-            return Ok(timeout(CONNECT_TIMEOUT, connect_small(uri)).await??);
+    async fn connect_tcp(&self, uri: Uri) -> Result<Box<dyn Socket>, BoxError> {
+        if let Some((network, address)) = network::replacement().zip(uri.authority()) {
+            return Ok(timeout(CONNECT_TIMEOUT, network.connect(address.as_str())).await??);
         }
-        Ok(self.tcp.clone().oneshot(uri).await?.into_inner())
+        if self.has_small_packets {
+            return Ok(Box::new(timeout(CONNECT_TIMEOUT, connect_small(uri)).await??));
+        }
+        Ok(Box::new(self.tcp.clone().oneshot(uri).await?.into_inner()))
     }
 
     async fn attempt(&self, uri: Uri) -> Result<Connection, Failure> {
         let began: Instant = Instant::now();
-        let stream: TcpStream =
-            self.connect_tcp(uri).await.map_err(|error| Failure::new(error, began))?;
+        let stream = self.connect_tcp(uri).await.map_err(|error| Failure::new(error, began))?;
         let began: Instant = Instant::now();
         let handshake = self.tls.connect(self.name.clone(), stream);
         match timeout_at(began + CONNECT_TIMEOUT, handshake).await {

@@ -26,6 +26,7 @@ mod join;
 pub mod json;
 mod liveness;
 pub mod lookup;
+pub mod network;
 pub mod outbound;
 pub mod private_file;
 mod relay;

@@ -36,7 +36,7 @@ const TEST_MAX: Duration = Duration::from_secs(3_600);
 
 thread_local! {
     /// True once a task of this thread has panicked. Tokio would hide such a panic from the test.
-    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
+    pub(crate) static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A cluster in this process, with the default leases. The nodes are `n1`, `n2` and so on, and `n1`
@@ -44,8 +44,9 @@ thread_local! {
 pub struct Testbed {
     folder: PathBuf,
     world: Arc<World>,
-    nodes: Vec<Node>,
+    pub(crate) nodes: Vec<Node>,
     admin: Channel,
+    pub(crate) operator: Identity,
 }
 
 /// Shows the daemons' logs, and notes panics.
@@ -101,7 +102,8 @@ impl Testbed {
         let admin: Channel = connect_any_member(&operator, &place.address.api).expect("an address");
         let world: Arc<World> = Arc::default();
         let first: Node = Node::start(&data, ports, world.clone(), configure).await;
-        let bed: Self = Self { folder: folder.to_owned(), world, nodes: vec![first], admin };
+        let bed: Self =
+            Self { folder: folder.to_owned(), world, nodes: vec![first], admin, operator };
         bed.wait_joined(Role::Voter).await;
         bed
     }

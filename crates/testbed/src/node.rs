@@ -58,6 +58,16 @@ fn public_listener(folder: &Path, ports: &Ports) -> (Webhooks, Client) {
     (settings, Client::trusting(ports.webhooks(), made.cert.der().clone()))
 }
 
+/// Returns the settings that all nodes of the testbed have.
+pub(crate) fn settings(data: &DataDir) -> Config {
+    let mut config =
+        Config { data_dir: data.path().to_owned(), runtime_dirs: Vec::new(), ..Config::default() };
+    // Roles must stay, because a daemon needs a new process for a new role.
+    config.timers.voter_steady_leases = 15_000;
+    config.timers.voter_gone_leases = 15_000;
+    config
+}
+
 impl Node {
     /// Starts the node that is set up in `data`.
     pub(crate) async fn start(
@@ -68,15 +78,8 @@ impl Node {
     ) -> Self {
         let (webhooks, public) = public_listener(data.path(), &ports);
         let public_certificate: PathBuf = webhooks.certificate.clone();
-        let mut config: Config = Config {
-            data_dir: data.path().to_owned(),
-            runtime_dirs: Vec::new(),
-            webhooks: Some(webhooks),
-            ..Config::default()
-        };
-        // Roles must stay, because a daemon needs a new process for a new role.
-        config.timers.voter_steady_leases = 15_000;
-        config.timers.voter_gone_leases = 15_000;
+        let mut config: Config = Config { webhooks: Some(webhooks), ..settings(data) };
+
         configure(&mut config);
         let me: NodeFile = data.load().expect("a node");
         let identity: Identity = data.identity(&me.cluster).expect("the node's keys");

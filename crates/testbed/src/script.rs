@@ -36,6 +36,17 @@ pub enum Outcome {
     Crash,
 }
 
+/// The way in which an agent fails on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// The process ends, as with a damaged library.
+    Crash,
+    /// The process is ready, and its channel fails.
+    Channel,
+    /// The agent looks well, and its node cannot reach the provider `FLEET.invalid`.
+    Provider,
+}
+
 type Reaction = Arc<dyn Fn(Message) -> BoxFuture<'static, Outcome> + Send + Sync>;
 
 /// The behaviour of one agent, and the record of its messages.
@@ -52,6 +63,8 @@ pub(crate) struct Script {
     /// The node on which copies of the agent's HOME make no progress.
     pub(crate) stalled_keeper: Option<fleet_types::NodeId>,
     pub(crate) received: Vec<Message>,
+    /// The nodes on which the agent does not serve.
+    pub(crate) defects: BTreeMap<fleet_types::NodeId, Defect>,
 }
 
 /// The scripts of all agents.
@@ -72,6 +85,14 @@ impl Scripts {
     /// Reads or changes the script of an agent.
     pub(crate) fn with<T>(&self, id: &AgentId, act: impl FnOnce(&mut Script) -> T) -> T {
         act(self.0.lock().expect("no holder panics").entry(id.clone()).or_default())
+    }
+
+    /// Returns whether a node is cut off from the provider at an address.
+    pub(crate) fn lacks_provider(&self, node: fleet_types::NodeId, address: &str) -> bool {
+        self.0.lock().expect("no holder panics").iter().any(|(id, script)| {
+            script.defects.get(&node) == Some(&Defect::Provider)
+                && address.starts_with(&format!("{}.", id.fleet))
+        })
     }
 
     /// Records a message, and lets the agent work on the message.

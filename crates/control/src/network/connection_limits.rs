@@ -9,11 +9,8 @@ use std::{
     task::{Context, Poll},
 };
 
-use fleet_client::addresses::machine;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use fleet_client::{addresses::machine, network::Socket};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// The largest numbers of slots in use.
@@ -37,7 +34,8 @@ pub struct Slot {
 
 /// A connection that uses a slot for as long as it is open.
 pub struct LimitedConnection {
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
+    ends: TcpConnectInfo,
     _slot: Slot,
 }
 
@@ -72,8 +70,8 @@ impl Drop for Slot {
 
 impl LimitedConnection {
     /// Wraps a connection, which holds `slot` until the connection is dropped.
-    pub fn new(stream: TcpStream, slot: Slot) -> Self {
-        Self { stream, _slot: slot }
+    pub fn new(stream: Box<dyn Socket>, ends: TcpConnectInfo, slot: Slot) -> Self {
+        Self { stream, ends, _slot: slot }
     }
 }
 
@@ -81,7 +79,7 @@ impl Connected for LimitedConnection {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        self.stream.connect_info()
+        self.ends.clone()
     }
 }
 

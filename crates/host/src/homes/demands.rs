@@ -74,7 +74,7 @@ pub enum Outcome {
 
 /// The hold that this node has on an agent.
 #[derive(Clone, Copy)]
-pub(crate) enum Tenure {
+pub enum Tenure {
     /// The lease ends within seconds unless the leader renews it, as the leader did at this time.
     Renewed(Option<Instant>),
     /// The agent goes on for minutes without a leader.
@@ -149,7 +149,7 @@ impl Tables {
 }
 
 /// The requests for copies of the HOMEs on this node.
-pub(crate) struct Demands {
+pub struct Demands {
     ask: Ask,
     named: watch::Sender<Named>,
     tables: Mutex<Tables>,
@@ -174,7 +174,8 @@ impl AnswerHold for Demands {
 }
 
 impl Demands {
-    pub(crate) fn new(ask: Ask) -> Self {
+    /// Creates the table of a daemon that has just started.
+    pub fn new(ask: Ask) -> Self {
         // A daemon that has just started expects that the leader names keepers soon.
         let named: Named = Named { by_agent: BTreeMap::new(), are_available: true };
         Self { ask, named: watch::Sender::new(named), tables: Mutex::default() }
@@ -185,7 +186,7 @@ impl Demands {
     }
 
     /// Stores the keepers that the leader has named.
-    pub(crate) fn set_keepers(&self, keepers: &Keepers) {
+    pub fn set_keepers(&self, keepers: &Keepers) {
         let mut by_agent: BTreeMap<AgentId, Vec<KeeperAddress>> = BTreeMap::new();
         for node in &keepers.nodes {
             for id in node.agents.iter().flat_map(|key| parse_agent(&key.fleet, &key.agent)) {
@@ -202,7 +203,7 @@ impl Demands {
     }
 
     /// Forgets the agents that have left this node.
-    pub(crate) fn retain(&self, is_here: impl Fn(&Run) -> bool) {
+    pub fn retain(&self, is_here: impl Fn(&Run) -> bool) {
         let tables: &mut Tables = &mut self.tables();
         tables.open.retain(|run, _| is_here(run));
         tables.exceptions.retain(|run, _| is_here(run));
@@ -237,7 +238,7 @@ impl Demands {
     }
 
     /// Returns the acknowledgements of an agent that have left without a copy.
-    pub(crate) fn exceptions(&self, run: &Run) -> Option<UncopiedAnswers> {
+    pub fn exceptions(&self, run: &Run) -> Option<UncopiedAnswers> {
         self.tables().exceptions.get(run).map(|it| UncopiedAnswers {
             count: it.count,
             age_ms: u64::try_from(it.latest.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -272,7 +273,7 @@ impl Demands {
 
     /// Waits until a keeper has all that the agent has written, for at most `limit` unless this
     /// node may be cut off.
-    pub(crate) async fn copy_now(
+    pub async fn copy_now(
         self: &Arc<Self>,
         run: &Run,
         limit: Duration,

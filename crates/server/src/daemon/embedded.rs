@@ -17,7 +17,7 @@ use fleet_definition::Runtimes;
 use fleet_ingress::{http_api::HttpApi, models};
 use fleet_raft::Threads;
 use fleet_runtime::{Config, watchdog::Watchdog};
-use fleet_types::NodeId;
+use fleet_types::{Epoch, NodeId};
 use tokio::sync::watch;
 
 use super::{Daemon, assemble, host_services::HostServices, voter::VoterServices};
@@ -87,6 +87,13 @@ impl Embedded {
             life_ms: config.timers.node_certificate_ms,
         };
         renewer.look(renewer.period_ms()).await
+    }
+
+    /// Hands the agents over, as the daemon of a machine that shuts down does.
+    pub async fn hand_over(&self, epoch: Epoch, stop_agents: impl Future<Output = ()>) {
+        let Daemon { identity, me, .. } = &self.daemon;
+        let members = watch::channel(me.members.clone()).1;
+        super::shutdown::hand_over(identity, members, epoch, stop_agents, me.voter).await;
     }
 
     /// Stops the listeners and Raft. The other tasks end with the caller's runtime.

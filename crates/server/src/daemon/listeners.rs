@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use fleet_client::{Identity, STREAMS_MAX};
+use fleet_client::{
+    Identity, STREAMS_MAX,
+    network::{self, Incoming, Socket},
+};
 use fleet_control::{
     auth::{gate::Gate, leader_link::LeaderLink},
     lease::{service as lease_service, table::Leases},
@@ -41,7 +44,7 @@ use tokio::{net::TcpListener, runtime::Handle};
 use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
 use tonic::{
     service::{Routes, RoutesBuilder},
-    transport::Server,
+    transport::{Server, server::Connected},
 };
 
 use super::{Daemon, host_services::HostServices, listen_ip, reflection, voter::VoterServices};
@@ -79,9 +82,23 @@ const PULSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// When the address is taken or not of this machine; the message says which listener wants it.
-async fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener> {
-    let listener = TcpListener::bind(address).await;
+async fn bind(what: &'static str, address: SocketAddr) -> Result<Incoming> {
+    if let Some(network) = network::replacement() {
+        return Ok(network.listen(address));
+    }
+    let listener = TcpListener::bind(address).await.map(accept);
     listener.with_context(|| format!("the {what} listener cannot bind {address}"))
+}
+
+fn accept(listener: TcpListener) -> Incoming {
+    Box::pin(TcpListenerStream::new(listener).map(|stream| {
+        let stream = stream?;
+        // Send small answers at once. Ignore an error, because a closed socket fails at its next
+        // use.
+        let _ = stream.set_nodelay(true);
+        let ends = stream.connect_info();
+        Ok((Box::new(stream) as Box<dyn Socket>, ends))
+    }))
 }
 
 /// Serves `routes` behind `gate` until `stop`.
@@ -89,7 +106,7 @@ async fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener> {
 /// # Errors
 /// When the certificate is not usable or the listener fails.
 async fn serve(
-    listener: TcpListener,
+    listener: Incoming,
     identity: &Identity,
     clients_optional: bool,
     gate: Gate,
@@ -102,22 +119,19 @@ async fn serve(
         (NODES_MAX, NODE_RESETS_MAX, STREAM_OF_NODES_BYTES)
     };
     let (slots, mut logged) = (Slots::default(), None::<Instant>);
-    let incoming = TcpListenerStream::new(listener).filter_map(move |stream| {
-        let stream = match stream {
-            Ok(stream) => stream,
+    let incoming = listener.filter_map(move |accepted| {
+        let (stream, ends) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => return Some(Err(error)),
         };
-        // Send small answers at once. Ignore an error, because a closed socket fails at its next
-        // use.
-        let _ = stream.set_nodelay(true);
         // A connection that is closed by now has no peer address.
-        let from = stream.peer_addr().ok()?.ip();
+        let from = ends.remote_addr()?.ip();
         let slot = slots.take(from, limits);
         if slot.is_none() && logged.is_none_or(|at| at.elapsed() > LOG_PAUSE) {
             logged = Some(Instant::now());
             tracing::warn!(%from, "refused a client, because too many clients are connected");
         }
-        slot.map(|slot| Ok(LimitedConnection::new(stream, slot)))
+        slot.map(|slot| Ok(LimitedConnection::new(stream, ends, slot)))
     });
     Server::builder()
         .tls_config(identity.server_tls(clients_optional))?
@@ -295,7 +309,7 @@ impl Daemon {
     fn spawn(
         &self,
         on: &Handle,
-        listener: TcpListener,
+        listener: Incoming,
         clients_optional: bool,
         gate: Gate,
         routes: RoutesBuilder,
@@ -331,7 +345,7 @@ impl Daemon {
             runtime.spawn(pulse.beat_every(PULSE));
             let stopped = stop.clone().cancelled_owned();
             let serving = async {
-                let listener = TcpListener::from_std(listener)?;
+                let listener = accept(TcpListener::from_std(listener)?);
                 serve(listener, &identity, false, gate, routes.routes(), stopped).await
             };
             if let Err(error) = runtime.block_on(serving) {

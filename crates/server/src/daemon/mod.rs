@@ -537,7 +537,15 @@ impl Daemon {
             configured => configured,
         };
         if ended == Ended::Stopped && on_shutdown == OnShutdown::Stop {
-            shutdown::hand_over(&self.identity, host, voter.is_some()).await;
+            let stop = host.stop_for_shutdown();
+            shutdown::hand_over(
+                &self.identity,
+                host.members(),
+                host.epoch(),
+                stop,
+                voter.is_some(),
+            )
+            .await;
         }
         // Agents that stop need their models until their end, so the listener stays for them.
         if matches!(ended, Ended::RoleChanged | Ended::Renewed)

@@ -7,17 +7,20 @@
 //!
 //! Without a leader the node only stops its agents.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
-use fleet_host::Host;
 use fleet_proto::host::{
     ShutDownRequest, ShutDownResponse, shutdown_service_client::ShutdownServiceClient,
 };
-use fleet_types::NodeId;
+use fleet_proto::v1::Member;
+use fleet_types::{Epoch, NodeId};
 use futures::{StreamExt, stream::FuturesUnordered};
 use sd_notify::NotifyState;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tonic::Status;
 
 /// Pause between two calls to the leader.
@@ -32,7 +35,7 @@ const TOTAL_MAX: Duration = Duration::from_secs(400);
 /// The calls of one shutdown.
 struct Handover<'a> {
     identity: &'a Identity,
-    host: &'a Host,
+    members: watch::Receiver<Vec<Member>>,
     request: ShutDownRequest,
     answered: Instant,
     /// Time at which the last agent had ended.
@@ -49,7 +52,7 @@ impl Handover<'_> {
     async fn ask(&mut self) -> Option<ShutDownResponse> {
         let elapsed_ms = |at: Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.request.stopped_ms = self.stopped.map(elapsed_ms);
-        let voters = self.host.members().borrow().clone();
+        let voters = self.members.borrow().clone();
         let calls = voters.iter().map(|voter| self.call(voter.node_id, &voter.api_address));
         let mut calls: FuturesUnordered<_> = calls.collect();
         let first = async move {
@@ -92,15 +95,21 @@ fn show(step: &str) {
     let _ = sd_notify::notify(&[NotifyState::Status(step)]);
 }
 
-/// Stops the agents of `host`, and returns when the cluster needs this node no longer.
-pub(super) async fn hand_over(identity: &Identity, host: &Host, votes: bool) {
+/// Awaits `stop_agents`, and returns when the cluster needs this node no longer.
+pub(super) async fn hand_over(
+    identity: &Identity,
+    members: watch::Receiver<Vec<Member>>,
+    epoch: Epoch,
+    stop_agents: impl Future<Output = ()>,
+    votes: bool,
+) {
     let began = Instant::now();
-    let request = ShutDownRequest { epoch: host.epoch().0, ..ShutDownRequest::default() };
-    let mut handover = Handover { identity, host, request, answered: began, stopped: None };
+    let request = ShutDownRequest { epoch: epoch.0, ..ShutDownRequest::default() };
+    let mut handover = Handover { identity, members, request, answered: began, stopped: None };
     show("stops its agents");
     tokio::select! {
         biased;
-        () = host.stop_for_shutdown() => {}
+        () = stop_agents => {}
         () = async { handover.announce().await } => {}
     }
     // A node without an epoch has neither agents nor a leader that would listen.

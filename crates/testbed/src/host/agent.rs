@@ -5,23 +5,27 @@ use std::{sync::Arc, time::Duration};
 use fleet_definition::models::entry_key;
 use fleet_proto::{
     host::{Assignment, Observation, Restarted},
-    v1::agent::State,
+    v1::{ChannelStatus, agent::State, channel_status},
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, Epoch, NodeId};
 use tokio::{sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::ScriptedHost;
-use crate::script::{Message, Outcome};
+use super::{ScriptedHost, guests::WRITE_PAUSE};
+use crate::script::{Defect, Message, Outcome};
 
 /// Time for a start, for a stop, and for the pause after a crash. It is not zero, so that the
 /// leader meets the states in between.
 const STEP: Duration = Duration::from_millis(300);
 
+/// Number of crashes in a row that park an agent with a defect, after about 70 s as on a real host.
+const CRASHES_MAX: u32 = 6;
+
 /// One run of an agent.
 #[derive(Clone)]
 pub(super) struct Process {
     pub(super) pid: u32,
+    pub(super) node: NodeId,
     /// The order with which the process has started.
     pub(super) started_with: Arc<Assignment>,
     /// Cancelled when the process has ended, at the latest with the lease.
@@ -41,10 +45,24 @@ struct Supervisor {
     orders: watch::Receiver<Arc<Assignment>>,
     lease: CancellationToken,
     starts: u32,
+    crashes: u32,
     restarted: Option<Restarted>,
 }
 
 impl Supervisor {
+    fn defect(&self) -> Option<Defect> {
+        self.host.world.scripts.with(&self.id, |it| it.defects.get(&self.host.me.node).copied())
+    }
+
+    /// Waits for a new order, for the shutdown, or for the end of a pause.
+    async fn rest(&mut self, pause: Duration) {
+        tokio::select! {
+            Ok(()) = self.orders.changed() => {}
+            () = self.host.closing.cancelled() => {}
+            () = sleep(pause) => {}
+        }
+    }
+
     fn report(&self, state: State, pid: u32) {
         let order: Arc<Assignment> = self.orders.borrow().clone();
         let mut observation: Observation = Observation {
@@ -58,8 +76,17 @@ impl Supervisor {
             starts: self.starts,
             restarted: self.restarted.clone(),
             gone: state == State::Stopped,
+            has_not_arrived: self.host.awaits_home(&self.id, &order),
             ..Observation::default()
         };
+        if state == State::Ready && self.defect() == Some(Defect::Channel) {
+            let state = channel_status::State::Failing.into();
+            observation.channels.push(ChannelStatus {
+                name: "telegram".into(),
+                state,
+                ..Default::default()
+            });
+        }
         if let Some(amend) = self.host.world.scripts.with(&self.id, |script| script.amendment) {
             amend(&mut observation);
         }
@@ -67,11 +94,18 @@ impl Supervisor {
     }
 
     async fn run(mut self) {
+        // The wait fails only when the sender is gone, and the host holds the sender.
+        let _ = self.host.leased.subscribe().wait_for(|is_leased| *is_leased).await;
         while !self.lease.is_cancelled() {
             let order: Arc<Assignment> = self.orders.borrow_and_update().clone();
-            if order.run {
-                self.run_process(order).await;
+            if order.run && !self.host.closing.is_cancelled() {
+                if self.prepare(&order).await {
+                    self.run_process(order).await;
+                }
             } else {
+                if let Some(record) = self.host.world.records().get_mut(&self.id) {
+                    record.has_stopped_in_order |= self.starts > 0;
+                }
                 self.report(State::Stopped, 0);
                 // The sender goes with the lease, or when the agent has left the node.
                 if self.orders.changed().await.is_err() {
@@ -81,14 +115,72 @@ impl Supervisor {
         }
     }
 
+    /// Returns whether the HOME is there, and the order is still the latest.
+    async fn prepare(&mut self, order: &Assignment) -> bool {
+        let host = self.host.clone();
+        let id = self.id.clone();
+        if host.awaits_home(&id, order) {
+            self.report(State::Provisioning, 0);
+        }
+        let opened = tokio::select! {
+            biased;
+            opened = host.open_home(&id, order) => opened,
+            () = self.rest(Duration::MAX) => return false,
+        };
+        if opened.is_err() {
+            self.report(State::BackingOff, 0);
+            self.rest(Duration::from_secs(2)).await;
+        }
+        opened.is_ok()
+    }
+
+    /// Reports the ready process, until it ends or has to stop.
+    async fn serve(&mut self, process: &Process) {
+        let has_guests = self.host.world.has_guests;
+        let mut reported = None;
+        while !process.ended.is_cancelled()
+            && !self.host.closing.is_cancelled()
+            && process.may_go_on(&self.orders.borrow_and_update())
+        {
+            let news = (self.orders.borrow().clone(), self.defect());
+            if reported.replace(news.clone()) != Some(news) {
+                self.report(State::Ready, process.pid);
+            }
+            if has_guests && self.defect().is_none() {
+                tokio::spawn(self.host.clone().write(self.id.clone(), process.clone()));
+            }
+            let pause = if has_guests { WRITE_PAUSE } else { Duration::MAX };
+            process.ended.run_until_cancelled(self.rest(pause)).await;
+            if self.defect() == Some(Defect::Crash) {
+                process.ended.cancel();
+            }
+        }
+    }
+
+    /// Pauses after a crash that will repeat.
+    async fn back_off(&mut self) {
+        self.crashes += 1;
+        if self.crashes < CRASHES_MAX {
+            self.rest(Duration::from_millis(800 << self.crashes)).await;
+        } else {
+            self.report(State::CrashLooping, 0);
+            self.rest(Duration::MAX).await;
+            self.crashes = 0;
+        }
+    }
+
     /// Creates a process. Panics if the agent still runs on any node.
     fn launch(&mut self, order: Arc<Assignment>) -> Process {
         self.starts += 1;
-        self.host.open_home(&self.id, &order);
+        self.host.note_start(&self.id);
         self.host.state().last_pid += 1;
         let pid: u32 = self.host.state().last_pid;
-        let process: Process =
-            Process { pid, started_with: order, ended: self.lease.child_token() };
+        let process: Process = Process {
+            pid,
+            node: self.host.me.node,
+            started_with: order,
+            ended: self.lease.child_token(),
+        };
         let previous: Option<Process> = self
             .host
             .world
@@ -106,10 +198,7 @@ impl Supervisor {
         self.report(State::Starting, process.pid);
         sleep(STEP).await;
         self.host.state().ready.insert(self.id.clone(), process.clone());
-        while !process.ended.is_cancelled() && process.may_go_on(&self.orders.borrow_and_update()) {
-            self.report(State::Ready, process.pid);
-            process.ended.run_until_cancelled(self.orders.changed()).await;
-        }
+        self.serve(&process).await;
         self.host.state().ready.remove(&self.id);
         if process.ended.is_cancelled() {
             self.restarted = Some(Restarted {
@@ -120,6 +209,9 @@ impl Supervisor {
                 is_for_repair: false,
             });
             self.report(State::BackingOff, 0);
+            if self.defect() == Some(Defect::Crash) && process.may_go_on(&self.orders.borrow()) {
+                self.back_off().await;
+            }
         } else {
             self.report(State::Stopping, process.pid);
         }
@@ -129,6 +221,15 @@ impl Supervisor {
 }
 
 impl ScriptedHost {
+    /// Returns the epoch, and a future that stops all agents for good.
+    pub(crate) fn close(&self) -> (Epoch, impl Future<Output = ()>) {
+        let stop = async {
+            self.closing.cancel();
+            sleep(STEP * 3).await;
+        };
+        (Epoch(self.state().epoch), stop)
+    }
+
     /// Lets an agent follow `first` and all further orders, until the lease ends.
     pub(super) fn supervise(
         &self,
@@ -143,6 +244,7 @@ impl ScriptedHost {
             orders,
             lease: lease.clone(),
             starts: 0,
+            crashes: 0,
             restarted: None,
         };
         tokio::spawn(async move {

@@ -1,64 +1,196 @@
-//! Keeps the labels of HOMEs and copies, from which the leader decides. HOMEs have no files here.
+//! Keeps the HOMEs and copies of all nodes. A HOME has numbered writes in place of files.
 
-use std::{collections::BTreeMap, sync::MutexGuard};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::MutexGuard,
+    time::Duration,
+};
 
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{Assignment, HomeReport, HomeSource, KeptCopy, SyncHomesRequest},
+    host::{Assignment, HomeReaders, HomeReport, HomeSource, KeptCopy, SyncHomesRequest},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
+use tokio::time::{sleep, timeout};
 
-use super::ScriptedHost;
+use super::{ScriptedHost, World};
 
-#[derive(Clone, Copy)]
-struct Label {
+/// Time for which a real host waits for the node with the HOME, until the start fails.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+/// A HOME or a copy.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Files {
     uid: u32,
-    generation: u64,
-    /// Time of the latest update of a copy; none for a HOME.
-    copied_ms: Option<u64>,
+    pub(crate) generation: u64,
+    /// Time at which the latest update of a copy began; none for a HOME.
+    pub(crate) copied_ms: Option<u64>,
+    is_final: bool,
+    pub(crate) writes: BTreeSet<usize>,
+    pub(crate) is_damaged: bool,
+}
+
+/// A copy that a daemon is to keep.
+struct Kept {
+    order: KeptCopy,
+    /// The update that is on its way, with the time of its arrival.
+    round: Option<(Files, u64)>,
+    problem: &'static str,
 }
 
 /// The HOMEs and copies on all nodes.
 #[derive(Default)]
-pub(super) struct Homes {
-    labels: BTreeMap<(NodeId, AgentId), Label>,
-    /// The nodes from which each keeper has to copy, with the labels that the leader expects.
-    sources: BTreeMap<NodeId, BTreeMap<AgentId, (NodeId, Label)>>,
+pub(crate) struct Homes {
+    pub(crate) files: BTreeMap<(NodeId, AgentId), Files>,
+    /// Time that a slow node needs to fetch a HOME or its changes.
+    pub(crate) round_ms: BTreeMap<NodeId, u64>,
+    kept: BTreeMap<(NodeId, AgentId), Kept>,
+    readers: BTreeMap<NodeId, HomeReaders>,
+}
+
+impl Homes {
+    /// Forgets all that a daemon had only in its memory.
+    pub(super) fn forget_orders(&mut self, node: NodeId) {
+        self.kept.retain(|key, _| key.0 != node);
+        self.readers.remove(&node);
+    }
+}
+
+impl World {
+    pub(crate) fn homes(&self) -> MutexGuard<'_, Homes> {
+        self.homes.lock().expect("no holder panics")
+    }
+
+    fn check_reader(
+        &self,
+        reader: NodeId,
+        id: &AgentId,
+        source: &HomeSource,
+    ) -> Result<(), &'static str> {
+        let node = NodeId(source.node_id);
+        if self.silent.borrow().contains(&node) || !self.switch.reaches(reader, &source.address) {
+            return Err("no answer");
+        }
+        let key = Some(agent_key(id));
+        let names = |all: &HomeReaders| {
+            all.readers.iter().any(|it| it.node_id == reader.0 && it.agent == key)
+        };
+        let is_named = !self.has_guests || self.homes().readers.get(&node).is_some_and(names);
+        is_named.then_some(()).ok_or("the leader has not named this reader")
+    }
+
+    /// Lets a keeper go on with its copy. Returns the generation and the time of the copy; none
+    /// without an order, or if the update fails.
+    pub(super) fn update_copy(&self, keeper: NodeId, id: &AgentId) -> Option<(u64, u64)> {
+        let key = (keeper, id.clone());
+        let source = self.homes().kept.get(&key)?.order.source.clone()?;
+        if self.scripts.with(id, |script| script.stalled_keeper) == Some(keeper) {
+            return None;
+        }
+        let checked = self.check_reader(keeper, id, &source);
+        let Homes { files, round_ms, kept, .. } = &mut *self.homes();
+        let kept = kept.get_mut(&key)?;
+        kept.problem = checked.err().unwrap_or_default();
+        checked.ok()?;
+        let now_ms = clock::raw_ms();
+        if kept.round.is_none() {
+            // An agent that has never run gets an empty copy.
+            let empty = (source.generation == 1).then(|| Files {
+                uid: kept.order.uid,
+                generation: 1,
+                ..Files::default()
+            });
+            let home = files.get(&(NodeId(source.node_id), id.clone())).cloned().or(empty)?;
+            let is_final = self.node_of(id) != Some(NodeId(source.node_id));
+            let copy = Files { copied_ms: home.copied_ms.or(Some(now_ms)), is_final, ..home };
+            kept.round = Some((copy, now_ms + round_ms.get(&keeper).unwrap_or(&0)));
+        }
+        if let Some((mut copy, _)) = kept.round.take_if(|(_, due_ms)| *due_ms <= now_ms) {
+            let own = files.get(&key);
+            let is_as_new = |it: &Files| {
+                it.copied_ms.is_none() && (it.uid, it.generation) >= (copy.uid, copy.generation)
+            };
+            if own.is_some_and(is_as_new) {
+                kept.problem = "this node has a HOME that is as new";
+                return None;
+            }
+            copy.is_damaged |= own.is_some_and(|it| it.is_damaged);
+            files.insert(key.clone(), copy);
+        }
+        files.get(&key).and_then(|copy| Some((copy.generation, copy.copied_ms?)))
+    }
 }
 
 impl ScriptedHost {
-    fn homes(&self) -> MutexGuard<'_, Homes> {
-        self.world.homes.lock().expect("no holder panics")
+    /// Returns whether the HOME of an order is not on this node yet.
+    pub(super) fn awaits_home(&self, id: &AgentId, order: &Assignment) -> bool {
+        (order.home_source.is_some() || order.expects_home)
+            && self
+                .world
+                .homes()
+                .files
+                .get(&(self.me.node, id.clone()))
+                .is_none_or(|it| it.copied_ms.is_some() || it.generation != order.generation)
     }
 
-    /// Notes that this node has the HOME of an agent.
-    pub(super) fn open_home(&self, id: &AgentId, order: &Assignment) {
-        let label: Label = Label { uid: order.uid, generation: order.generation, copied_ms: None };
-        self.homes().labels.insert((self.me.node, id.clone()), label);
+    /// Fetches or installs the HOME of an agent.
+    pub(super) async fn open_home(
+        &self,
+        id: &AgentId,
+        order: &Assignment,
+    ) -> Result<(), &'static str> {
+        let node = self.me.node;
+        let key = (node, id.clone());
+        self.world.homes().kept.remove(&key);
+        let source = order.home_source.as_ref().filter(|_| self.awaits_home(id, order));
+        if let Some(source) = source {
+            let answered = async {
+                while self.world.check_reader(node, id, source).is_err() {
+                    sleep(Duration::from_millis(100)).await;
+                }
+            };
+            timeout(SILENCE_MAX, answered).await.map_err(|_| "its HOME cannot be fetched")?;
+            let round_ms = self.world.homes().round_ms.get(&node).copied();
+            if let Some(round_ms) = round_ms {
+                sleep(Duration::from_millis(round_ms)).await;
+                self.world.check_reader(node, id, source)?;
+            }
+        }
+        let files = &mut self.world.homes().files;
+        let from = source.map_or(node, |it| NodeId(it.node_id));
+        let mut found = files.get(&(from, id.clone())).cloned().unwrap_or_default();
+        found.is_damaged |= files.get(&key).is_some_and(|it| it.is_damaged);
+        files.insert(
+            key,
+            Files {
+                uid: order.uid,
+                generation: order.generation,
+                copied_ms: None,
+                is_final: false,
+                ..found
+            },
+        );
+        Ok(())
     }
 
     /// Updates a copy, and returns its generation; none without an order or a source that answers.
     pub(super) fn update_copy(&self, id: &AgentId) -> Option<u64> {
-        let (source, ordered): (NodeId, Label) =
-            *self.homes().sources.get(&self.me.node)?.get(id)?;
-        if self.world.silent.borrow().contains(&source) || self.assigned(id).is_some() {
-            return None;
+        Some(self.world.update_copy(self.me.node, id)?.0)
+    }
+
+    /// Updates all copies that this node keeps.
+    pub(crate) fn update_copies(&self) {
+        let keys: Vec<_> =
+            self.world.homes().kept.keys().filter(|key| key.0 == self.me.node).cloned().collect();
+        for (_, id) in keys {
+            self.update_copy(&id);
         }
-        if self.world.scripts.with(id, |script| script.stalled_keeper) == Some(self.me.node) {
-            return None;
-        }
-        // An agent that has never run gets an empty copy.
-        let empty: Option<Label> = (ordered.generation == 1).then_some(ordered);
-        let home: Label = self.homes().labels.get(&(source, id.clone())).copied().or(empty)?;
-        let copy: Label = Label { copied_ms: home.copied_ms.or(Some(clock::raw_ms())), ..home };
-        self.homes().labels.insert((self.me.node, id.clone()), copy);
-        Some(copy.generation)
     }
 
     /// Forgets the HOMEs and copies of purged agents and fleets on this node.
     pub(super) fn erase_purged(&self, request: &SyncHomesRequest) {
-        self.homes().labels.retain(|(node, id), label| {
+        self.world.homes().files.retain(|(node, id), label| {
             let of_name = request.purges.iter().filter(|it| it.agent == Some(agent_key(id)));
             let of_fleet: Option<u32> = request.fleet_purges.get(id.fleet.as_str()).copied();
             *node != self.me.node
@@ -66,27 +198,66 @@ impl ScriptedHost {
         });
     }
 
-    /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.
-    pub(super) fn keep_copies(&self, orders: Vec<KeptCopy>) -> Vec<HomeReport> {
-        let parse = |KeptCopy { agent, source, uid, .. }| {
-            let id: AgentId = agent.and_then(|key| parse_agent(&key.fleet, &key.agent).ok())?;
-            let HomeSource { node_id, generation, .. } = source?;
-            Some((id, (NodeId(node_id), Label { uid, generation, copied_ms: None })))
-        };
-        let sources: BTreeMap<AgentId, (NodeId, Label)> =
-            orders.into_iter().filter_map(parse).collect();
-        self.homes().sources.insert(self.me.node, sources.clone());
-        for id in sources.keys() {
-            self.update_copy(id);
+    /// Follows the leader's orders for copies.
+    pub(super) fn keep_copies(&self, request: &SyncHomesRequest) {
+        let node = self.me.node;
+        self.demands.retain(|(id, generation)| {
+            self.assigned(id).is_some_and(|it| it.generation == *generation)
+        });
+        let homes = &mut *self.world.homes();
+        let mut readers = request.readers.clone().unwrap_or_default();
+        if !readers.is_complete {
+            readers.readers.extend(homes.readers.remove(&node).unwrap_or_default().readers);
         }
-        let report = |((_, id), label): (&(NodeId, AgentId), &Label)| HomeReport {
-            agent: Some(agent_key(id)),
-            uid: label.uid,
-            generation: label.generation,
-            is_copy: label.copied_ms.is_some(),
-            age_ms: label.copied_ms.map_or(0, |at_ms| clock::raw_ms() - at_ms),
-            ..HomeReport::default()
-        };
-        self.homes().labels.iter().filter(|(key, _)| key.0 == self.me.node).map(report).collect()
+        homes.readers.insert(node, readers);
+        if request.is_undecided {
+            return;
+        }
+        self.demands.set_keepers(&request.keepers.clone().unwrap_or_default());
+        let mut earlier: BTreeMap<_, _> =
+            homes.kept.extract_if(.., |key, _| key.0 == node).collect();
+        for order in request.copies.iter().cloned() {
+            let id = order.agent.as_ref().and_then(|key| parse_agent(&key.fleet, &key.agent).ok());
+            let Some(id) = id.filter(|id| self.assigned(id).is_none()) else { continue };
+            let same =
+                earlier.remove(&(node, id.clone())).filter(|it| it.order.source == order.source);
+            homes.kept.insert(
+                (node, id),
+                Kept { order, round: same.and_then(|it| it.round), problem: "" },
+            );
+        }
+    }
+
+    /// Reports all HOMEs and copies on this node, and the copies that are not complete yet.
+    pub(super) fn report_homes(&self) -> Vec<HomeReport> {
+        let homes = self.world.homes();
+        let mut reports = Vec::new();
+        for (key, files) in homes.files.iter().filter(|(key, _)| key.0 == self.me.node) {
+            let is_copy = files.copied_ms.is_some();
+            reports.push(HomeReport {
+                agent: Some(agent_key(&key.1)),
+                uid: files.uid,
+                generation: files.generation,
+                is_copy,
+                r#final: files.is_final,
+                age_ms: files.copied_ms.map_or(0, |at_ms| clock::raw_ms().saturating_sub(at_ms)),
+                problem: homes.kept.get(key).filter(|_| is_copy).map_or("", |it| it.problem).into(),
+                uncopied_answers: self.demands.exceptions(&(key.1.clone(), files.generation)),
+                ..HomeReport::default()
+            });
+        }
+        for (key, Kept { order, problem, .. }) in &homes.kept {
+            if key.0 == self.me.node && homes.files.get(key).is_none_or(|it| it.copied_ms.is_none())
+            {
+                reports.push(HomeReport {
+                    agent: order.agent.clone(),
+                    uid: order.uid,
+                    is_copy: true,
+                    problem: (*problem).into(),
+                    ..HomeReport::default()
+                });
+            }
+        }
+        reports
     }
 }

@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
+use fleet_host::rules::AnswerHold;
 use fleet_proto::{
     error::reason,
     host::{RegisterRequest, registration_service_client::RegistrationServiceClient},
-    lease::{RenewRequest, ReportFaultRequest, lease_service_client::LeaseServiceClient},
+    lease::{
+        RenewRequest, RenewResponse, ReportFaultRequest, lease_service_client::LeaseServiceClient,
+    },
     v1::{InstalledRuntime, Member, PortRange, Resources},
 };
 use fleet_types::{LeaseTiming, NodeId};
-use tokio::time::{Instant, sleep, timeout_at};
+use futures::{FutureExt, future::select_all};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
@@ -18,6 +22,36 @@ use super::{ScriptedHost, State};
 
 /// Pause after a registration that has failed.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// Longest wait for the answer to a registration, as on a real node.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+type Voters = [LeaseServiceClient<Channel>];
+
+/// Asks the first voter, and the others if it is late. The voter that answers becomes the first.
+/// Returns none if the leader has ended the epoch.
+async fn ask(voters: &mut Voters, request: &RenewRequest) -> Option<RenewResponse> {
+    let calls = voters.iter_mut().enumerate().map(|(position, voter)| {
+        let call = async move {
+            if position > 0 {
+                sleep(Duration::from_millis(500)).await;
+            }
+            loop {
+                match timeout(Duration::from_secs(2), voter.renew(request.clone())).await {
+                    Ok(Ok(granted)) => return Some(granted.into_inner()),
+                    Ok(Err(status)) if reason(&status).as_deref() == Some("LEASE_REFUSED") => {
+                        return None;
+                    }
+                    _ => sleep(Duration::from_millis(250)).await,
+                }
+            }
+        };
+        call.boxed()
+    });
+    let (answer, position, _) = select_all(calls).await;
+    voters.swap(0, position);
+    answer
+}
 
 /// Returns the runtimes that every scripted host offers.
 pub(super) fn installed() -> Vec<InstalledRuntime> {
@@ -31,23 +65,28 @@ pub(super) fn installed() -> Vec<InstalledRuntime> {
 impl ScriptedHost {
     /// Keeps the node registered. Never returns.
     pub(crate) async fn hold_lease(self, identity: Identity) {
-        // The first voter leads, because no voter of the testbed fails.
-        let leader: &Member = &self.me.members[0];
-        let connect = |address: &str| {
-            connect_node(&identity, NodeId(leader.node_id), address).expect("an address")
+        let connect = |voter: &Member, address: &str| {
+            connect_node(&identity, NodeId(voter.node_id), address).expect("an address")
         };
-        let mut registration: RegistrationServiceClient<Channel> =
-            RegistrationServiceClient::new(connect(&leader.peer_address));
-        loop {
+        let members = self.me.members.iter();
+        let mut voters: Vec<_> = members
+            .clone()
+            .map(|it| LeaseServiceClient::new(connect(it, &it.lease_address)))
+            .collect();
+        let registrars: Vec<_> = members
+            .map(|it| RegistrationServiceClient::new(connect(it, &it.peer_address)))
+            .collect();
+        for mut registrar in registrars.into_iter().cycle() {
             self.connected().await;
-            self.report_disk(LeaseServiceClient::new(connect(&leader.lease_address))).await;
-            let Ok(registered) = registration.register(self.about()).await else {
+            self.report_disk(voters[0].clone()).await;
+            let Ok(Ok(registered)) = timeout(PATIENCE, registrar.register(self.about())).await
+            else {
                 sleep(RETRY).await;
                 continue;
             };
             let epoch: u64 = registered.into_inner().epoch;
             self.state().epoch = epoch;
-            self.renew(LeaseServiceClient::new(connect(&leader.lease_address)), epoch).await;
+            self.renew(&mut voters, epoch).await;
             self.end_epoch();
         }
     }
@@ -87,37 +126,33 @@ impl ScriptedHost {
     }
 
     /// Renews the lease of an epoch. Returns when the lease has lapsed, or the leader has ended it.
-    async fn renew(&self, mut leader: LeaseServiceClient<Channel>, epoch: u64) {
+    async fn renew(&self, voters: &mut Voters, epoch: u64) {
         let timing: LeaseTiming = LeaseTiming::of(self.me.profile);
         let mut deadline: Instant = Instant::now() + Duration::from_millis(timing.holder_ms());
-        let mut holds_answers = 0;
         for nonce in 1.. {
-            let request: RenewRequest = RenewRequest {
-                node_id: self.me.node.0,
-                epoch,
-                nonce,
-                relayed: false,
-                holds_answers,
-                uncopied_agents: self.sickness().has_uncopied_answers.into(),
-            };
             let asking = async {
                 if nonce > 1 {
                     sleep(Duration::from_millis(timing.renew_ms)).await;
                 }
                 self.connected().await;
-                self.report_disk(leader.clone()).await;
-                (Instant::now(), leader.renew(request).await)
+                self.report_disk(voters[0].clone()).await;
+                let (holds_answers, uncopied) = self.demands.confirmed();
+                let request = RenewRequest {
+                    node_id: self.me.node.0,
+                    epoch,
+                    nonce,
+                    relayed: false,
+                    holds_answers,
+                    uncopied_agents: uncopied + u32::from(self.sickness().has_uncopied_answers),
+                };
+                (Instant::now(), ask(voters, &request).await)
             };
-            match timeout_at(deadline, asking).await {
-                Ok((asked, Ok(granted))) => {
-                    let holder_ms: u64 = LeaseTiming::holder_ms_of(granted.get_ref().lease_ms);
-                    holds_answers = granted.get_ref().hold_answers;
-                    self.state().holds_answers = holds_answers != 0 || granted.get_ref().is_doubted;
-                    deadline = asked + Duration::from_millis(holder_ms);
-                }
-                Ok((_, Err(status))) if reason(&status).as_deref() != Some("LEASE_REFUSED") => {}
-                _ => return,
-            }
+            let Ok((asked, Some(granted))) = timeout_at(deadline, asking).await else { return };
+            self.demands.follow(granted.hold_answers, granted.is_doubted);
+            self.state().holds_answers = granted.hold_answers != 0 || granted.is_doubted;
+            self.state().renewed = Some(Instant::now());
+            self.leased.send_replace(true);
+            deadline = asked + Duration::from_millis(LeaseTiming::holder_ms_of(granted.lease_ms));
         }
     }
 
@@ -125,6 +160,7 @@ impl ScriptedHost {
         let state: &mut State = &mut self.state();
         std::mem::replace(&mut state.lease, CancellationToken::new()).cancel();
         self.observed.forget(&std::mem::take(&mut state.orders).into_keys().collect());
+        self.leased.send_replace(false);
         state.epoch = 0;
         state.last_pid = 0;
         state.ready.clear();

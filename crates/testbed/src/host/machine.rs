@@ -1,5 +1,7 @@
 //! `MachineService` of the scripted host. It opens no connection, and answers as a test says.
 
+use std::collections::BTreeMap;
+
 use fleet_proto::{
     host::{self, Echoed, machine_service_server::MachineService},
     v1::InstalledRuntime,
@@ -62,6 +64,15 @@ impl ScriptedHost {
         installed().into_iter().filter(|it| Some(it.name.as_str()) != lacking).collect()
     }
 
+    /// Returns the addresses to which the network drops this node's packets, after a real timeout.
+    async fn find_blocked(&self, mut addresses: Vec<String>) -> BTreeMap<String, String> {
+        addresses.retain(|address| !self.world.switch.reaches(self.me.node, address));
+        if !addresses.is_empty() {
+            tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        }
+        addresses.into_iter().map(unanswered).collect()
+    }
+
     /// Fails if the leader's orders do not reach the host.
     pub(super) fn check_callable(&self) -> Result<(), Status> {
         let sickness = self.sickness();
@@ -90,8 +101,8 @@ impl MachineService for ScriptedHost {
         let node = NodeId(request.node_id);
         let other = self.sickness_of(node);
         let mut response = host::TryNodeResponse::default();
+        let ports = [request.api_address, request.peer_address, request.lease_address];
         if other.is_blocked || self.world.silent.borrow().contains(&node) {
-            let ports = [request.api_address, request.peer_address, request.lease_address];
             response.blocked = ports.map(unanswered).into();
         } else if other.loses_large_frames || self.sickness().loses_large_frames {
             if other.loses_large_frames {
@@ -100,6 +111,7 @@ impl MachineService for ScriptedHost {
             }
             response.set_echoed(Echoed::OnlyInSmallPackets);
         } else {
+            response.blocked = self.find_blocked(ports.into()).await;
             response.set_echoed(Echoed::Returned);
         }
         Ok(Response::new(response))
@@ -111,8 +123,10 @@ impl MachineService for ScriptedHost {
     ) -> Answer<host::TryProvidersResponse> {
         self.connected().await;
         let addresses = request.into_inner().addresses.into_iter();
-        let unreached =
-            addresses.filter(|_| self.sickness().lacks_uplink).map(unanswered).collect();
+        let is_cut = |address: &String| {
+            self.sickness().lacks_uplink || self.world.scripts.lacks_provider(self.me.node, address)
+        };
+        let unreached = addresses.filter(is_cut).map(unanswered).collect();
         Ok(Response::new(host::TryProvidersResponse { unreached }))
     }
 
@@ -127,8 +141,15 @@ impl MachineService for ScriptedHost {
         }))
     }
 
-    async fn try_ports(&self, _: Request<host::TryPortsRequest>) -> Answer<host::TryPortsResponse> {
-        no_machine()
+    async fn try_ports(
+        &self,
+        request: Request<host::TryPortsRequest>,
+    ) -> Answer<host::TryPortsResponse> {
+        Ok(Response::new(host::TryPortsResponse {
+            blocked: self.find_blocked(request.into_inner().addresses).await,
+            time_ms: fleet_runtime::clock::now().0,
+            node_display_name: self.me.name.to_string(),
+        }))
     }
 
     async fn echo(&self, _: Request<host::EchoRequest>) -> Answer<host::EchoResponse> {

@@ -5,11 +5,12 @@
 //!
 //! `lease.rs` registers the node, `agent.rs` starts and stops agents, and `homes.rs` keeps the
 //! labels of HOMEs. `service.rs` and `attempts.rs` answer the leader, and `access.rs` the daemon.
-//! `machine.rs` gives the signs of a sick machine.
+//! `machine.rs` gives the signs of a sick machine. `guests.rs` writes to agents, and notes what is lost.
 
 mod access;
 mod agent;
 mod attempts;
+mod guests;
 mod homes;
 mod lease;
 mod machine;
@@ -25,7 +26,7 @@ use fleet_control::data_dir::NodeFile;
 use fleet_definition::Runtimes;
 use fleet_host::{
     AssignError, Observed,
-    rules::{Addressee, Assignments, is_late, refusal_for_leader},
+    rules::{Addressee, Assignments, Demands, is_late, refusal_for_leader},
     task_files::TaskFiles,
 };
 use fleet_proto::{
@@ -42,14 +43,19 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::RoutesBuilder};
 
+pub(crate) use self::guests::Record;
 pub use self::machine::Sickness;
 use self::{agent::Process, attempts::Attempt, homes::Homes};
-use crate::{http::Client, script::Scripts};
+use crate::{http::Client, network::Switch, script::Scripts};
 
 /// Everything that the hosts of a cluster share.
 #[derive(Default)]
 pub(crate) struct World {
     pub(crate) scripts: Scripts,
+    pub(crate) switch: Arc<Switch>,
+    /// True if guests write to all agents, and if nodes demand a permission to read a HOME.
+    has_guests: bool,
+    records: Mutex<BTreeMap<AgentId, Record>>,
     homes: Mutex<Homes>,
     /// The nodes whose hosts neither call nor answer.
     silent: watch::Sender<BTreeSet<NodeId>>,
@@ -76,6 +82,8 @@ struct State {
     are_certificates_ended: bool,
     /// True if the latest grant has asked to hold answers back.
     holds_answers: bool,
+    /// Time of the latest grant.
+    renewed: Option<tokio::time::Instant>,
 }
 
 /// The host of one node. Clones share the same state.
@@ -92,6 +100,12 @@ pub(crate) struct ScriptedHost {
     /// The quarantined ports, which are all unused because scripts bind no ports.
     quarantined: watch::Sender<Vec<PortBlock>>,
     observed: Arc<Observed>,
+    /// The real table of the acknowledgements that wait for copies.
+    demands: Arc<Demands>,
+    /// Cancelled when the machine shuts down.
+    closing: CancellationToken,
+    /// True from the first grant of an epoch on.
+    leased: watch::Sender<bool>,
     state: Arc<Mutex<State>>,
 }
 
@@ -100,6 +114,9 @@ impl ScriptedHost {
         Self {
             files: TaskFiles::open(data, &data.join("homes")),
             members: watch::Sender::new(me.members.clone()),
+            demands: Arc::new(world.demands_of(me.node)),
+            closing: CancellationToken::new(),
+            leased: watch::Sender::default(),
             me: Arc::new(me),
             listener,
             world,

@@ -71,9 +71,11 @@ impl AgentHostService for ScriptedHost {
         let request: SyncHomesRequest = request.into_inner();
         self.admit(request.term, request.node_id, request.epoch).await?;
         self.erase_purged(&request);
+        self.keep_copies(&request);
+        self.update_copies();
         Ok(Response::new(SyncHomesResponse {
             purged: request.purges,
-            homes: self.keep_copies(request.copies),
+            homes: self.report_homes(),
             purged_fleets: request.fleet_purges,
             ..Default::default()
         }))

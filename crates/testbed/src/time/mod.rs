@@ -9,6 +9,7 @@
 //!
 //! Guarantee: computing, the disk and the network take no time, however busy the machine is.
 
+mod lockstep;
 mod sockets;
 
 use std::{
@@ -24,6 +25,7 @@ use tokio::{
     time::{Instant, sleep_until, timeout_at},
 };
 
+pub(crate) use self::lockstep::{Lockstep, Stepped};
 use self::sockets::Sockets;
 
 /// Calendar time at which each test begins: 2030-01-01 12:00:00 UTC.
