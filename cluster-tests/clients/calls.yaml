@@ -106,6 +106,7 @@ fill:
   - [ReplaceHome, {name: fleets/f/agents/b, validate_only: true}]
   - [RemoveHomeFiles, {name: fleets/f/agents/b, paths: [note.txt]}]
   - [AcceptHome, *b]
+  - [DismissLoss, *b]
   - [GetImportRules, {runtime: openclaw}]
 
   - [GetFleet, &f {name: fleets/f}]

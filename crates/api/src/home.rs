@@ -6,6 +6,7 @@ use fleet_client::connect_node;
 use fleet_control::leader::copies::{Found, ReadPermit, home_source};
 use fleet_core::{
     AcceptHome, Agent, FleetRejection, NodeStatus, Operation, PurgeHome, Rejection, State,
+    commands::{NoteWrites, WritesNote},
     scheduler::pending::waits_for_home,
 };
 use fleet_proto::{
@@ -323,6 +324,22 @@ impl HomeService for Api {
         let age = |state: &HomeState| state.time.map_or(0, |time| -time.seconds);
         response.states.sort_by_key(|state| (!state.current, age(state)));
         Ok(Response::new(response))
+    }
+
+    async fn dismiss_loss(
+        &self,
+        request: Request<v1::DismissLossRequest>,
+    ) -> Result<Response<v1::DismissLossResponse>, Status> {
+        let request = request.into_inner();
+        let id = resource::parse_agent("name", &request.name)?;
+        let look = |state: &State| state.agent(&id).map(|it| (it.generation, it.writes().loss));
+        let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
+        let (generation, loss) = self.read(look).await?.ok_or_else(unknown)?;
+        let note =
+            NoteWrites { agents: vec![(id.clone(), generation)], note: WritesNote::Dismissed };
+        self.change(&request.request_id, &request, Operation::NoteWrites(note)).await?;
+        let dismissed = loss.is_some() && self.raft.read(look).is_some_and(|it| it.1.is_none());
+        Ok(Response::new(v1::DismissLossResponse { dismissed }))
     }
 
     async fn accept_home(

@@ -70,6 +70,7 @@ pub fn agent(number: usize) -> Agent {
         pending: Some(PendingReason::NoNode),
         evidence: Evidence::First,
         streak: None,
+        writes: None,
         former: None,
         left: Timestamp(0),
         takes_any_home: false,

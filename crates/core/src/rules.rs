@@ -7,7 +7,7 @@
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
 /// they were written with. Versions up to 11 are released, so their effects never change.
-pub const RULES: u32 = 11;
+pub const RULES: u32 = 12;
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 /// First version that stores where the HOMEs of deleted agents are.
@@ -195,6 +195,10 @@ pub const RULES_OF_DOMAINS: u32 = 11;
 
 /// First version whose voters use the CA in the credentials of the backups.
 pub const RULES_OF_BACKUP_CA: u32 = 11;
+
+/// First version that stores uncopied and lost writes, the kinds of agents that fail on a node, and
+/// whether parked agents are tried again.
+pub const RULES_OF_OUTCOMES: u32 = 12;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -181,6 +181,7 @@ fn placement_policy() -> core::PlacementPolicy {
 fn homes() -> core::HomePlan {
     let source = core::HomeSource { node: NodeId(6), behind_ms: 3_100 };
     core::HomePlan {
+        losses: [].into(),
         sources: [(agent(), source)].into(),
         waiting: [("shop/mail".parse().unwrap(), core::PendingReason::HomeOld)].into(),
     }
@@ -274,6 +275,7 @@ fn records() -> Vec<core::Record> {
         pending: None,
         evidence: core::Evidence::First,
         streak: None,
+        writes: None,
         former: Some((NodeId(4), Generation(2))),
         left: Timestamp(7),
         takes_any_home: true,

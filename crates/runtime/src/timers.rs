@@ -88,6 +88,9 @@ pub struct Timers {
     /// Time without work after which an agent dozes, on the node of the agent.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub idle_after_ms: u64,
+    /// Time for which an agent waits for a lost node that has acknowledged writes without a copy.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub uncopied_wait_ms: u64,
 }
 
 impl Default for Timers {
@@ -113,6 +116,7 @@ impl Default for Timers {
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
             idle_after_ms: 120_000,
+            uncopied_wait_ms: 120_000,
         }
     }
 }
@@ -144,6 +148,7 @@ impl Timers {
             notify_calm_ms,
             node_certificate_ms,
             idle_after_ms,
+            uncopied_wait_ms,
         } = *self;
         let timers = [
             ("change_trial_ms", change_trial_ms, MILLISECONDS),
@@ -166,6 +171,7 @@ impl Timers {
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
             ("idle_after_ms", idle_after_ms, 100..=*MILLISECONDS.end()),
+            ("uncopied_wait_ms", uncopied_wait_ms, MILLISECONDS),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {
             Some((key, value, range)) => Err(ConfigError::Timer { key, value, range }),

@@ -31,10 +31,13 @@ fn describe((id, answers): (AgentId, UncopiedAnswers)) -> Problem {
 fn describe_loss(state: &State, id: &AgentId, node: NodeId) -> Problem {
     let name: String = state.nodes().get(&node).map_or(node.to_string(), |it| it.name.to_string());
     let message: String = format!(
-        "agent {id} may have lost messages, because it had acknowledged them without a copy when \
+        "agent {id} may have lost messages, because no copy within reach was sure to have them when \
          node {name} was lost"
     );
-    let action: &str = "bring that node back; `fleet-cluster agent home list` then shows the HOME with the messages";
+    let action = &format!(
+        "once that node is back, `fleet-cluster agent home list {id}` shows the HOME with the \
+         messages; `fleet-cluster agent home dismiss {id}` ends this problem"
+    );
     Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 
@@ -46,8 +49,11 @@ impl Api {
             let is_seen: bool = caller.sees(&id.fleet) && state.agent(id).is_some();
             is_seen && answers.age_ms < SHOWN_MS && state.nodes().len() > 1
         };
-        let mut lost: BTreeMap<AgentId, NodeId> =
-            self.copies.with_lost_messages(state).into_iter().collect();
+        let losses = state
+            .agents()
+            .values()
+            .filter_map(|it| it.writes().loss.map(|(node, _)| (it.id.clone(), node)));
+        let mut lost: BTreeMap<AgentId, NodeId> = losses.collect();
         lost.retain(|id, _| caller.sees(&id.fleet));
         let mut present: BTreeMap<AgentId, UncopiedAnswers> = self.copies.uncopied();
         present.retain(|id, _| !lost.contains_key(id));

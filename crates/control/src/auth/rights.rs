@@ -107,6 +107,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("HomeService/ListHomes", READ, Named),
     ("HomeService/GetImportRules", DEPLOY, Listed),
     ("HomeService/AcceptHome", DEPLOY, Named),
+    ("HomeService/DismissLoss", DEPLOY, Named),
     ("HomeService/RestoreHome", DEPLOY, Named),
     ("HomeService/ExportHome", DEPLOY, Named),
     ("HomeService/ImportHome", DEPLOY, Named),

@@ -4,6 +4,7 @@
 //!
 //! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
 //! - `healing.rs` takes agents and the lead away from sick nodes.
+//! - `uncopied.rs` records which agents acknowledge without a copy.
 //! - `outages.rs` records times without a majority.
 //! - `placing.rs` places waiting agents.
 //! - `evictions.rs` asks agents to leave their nodes, for drains and balance. `balance.rs` finds
@@ -49,6 +50,7 @@ mod raft_members;
 mod signs;
 pub mod tasks;
 pub mod trials;
+mod uncopied;
 mod usage;
 mod voters;
 
@@ -139,6 +141,7 @@ impl Leader {
         self.start(loops, placing::RHYTHM, placing::run);
         self.start(loops, evictions::RHYTHM, evictions::run);
         self.start(loops, copies::RHYTHM, copies::run);
+        self.start(loops, uncopied::RHYTHM, uncopied::run);
         self.start(loops, changes::RHYTHM, changes::run);
         self.start(loops, backups::RHYTHM, backups::run);
         self.start(loops, raft_members::RHYTHM, raft_members::run);
@@ -176,7 +179,7 @@ impl Leader {
             self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
             self.raft.read(|state| self.meters.forget_purged(state));
-            self.copies.clear();
+            self.copies.clear(&self.timers);
             self.observed.turns.reset(&self.timers);
             tracing::info!(raft.term = term, "this node leads");
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };

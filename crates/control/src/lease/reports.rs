@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
+use fleet_proto::lease::RenewRequest;
 use fleet_types::NodeId;
 use tokio::{sync::Notify, time::Instant};
 
@@ -19,6 +20,10 @@ pub(crate) struct Reports {
     failed_disks: Mutex<BTreeMap<NodeId, (Instant, String)>>,
     /// Signals the report of a failed disk.
     pub(crate) disk_failed: Notify,
+    /// The latest renewal of each node, with the time of its receipt.
+    renewals: Mutex<BTreeMap<NodeId, (Instant, RenewRequest)>>,
+    /// Signals a renewal that names overdue acknowledgements.
+    pub(crate) overdue: Notify,
     /// Time of the first failed call to each node since the last call that worked.
     doubts: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -30,8 +35,21 @@ impl Reports {
         self.disk_failed.notify_one();
     }
 
-    /// Forgets the report of a node that renews its lease again.
-    pub(super) fn note_renewal(&self, node: NodeId) {
+    /// Returns the recent renewal of a node, if there is one.
+    pub(crate) fn renewal(&self, node: NodeId) -> Option<RenewRequest> {
+        let all = self.renewals.lock().expect("no holder panics");
+        all.get(&node).filter(|(at, _)| at.elapsed() < REPORT_KEPT).map(|(_, it)| it.clone())
+    }
+
+    /// Stores a renewal, which ends the report of a failed disk.
+    pub(super) fn note_renewal(&self, node: NodeId, request: &RenewRequest) {
+        self.renewals
+            .lock()
+            .expect("no holder panics")
+            .insert(node, (Instant::now(), request.clone()));
+        if !request.overdue_agents.is_empty() {
+            self.overdue.notify_one();
+        }
         self.failed_disks.lock().expect("no holder panics").remove(&node);
     }
 

@@ -152,7 +152,7 @@ impl LeaseService for Service {
         // happened before this grant was recorded.
         let hold = hold.filter(|_| hold_now() == Some(hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
-        self.leases.reports.note_renewal(node);
+        self.leases.reports.note_renewal(node, &request);
         let confirmed = if request.uncopied_agents == 0 { request.holds_answers } else { 0 };
         let hold_answers = self.leases.exchange_holds(node, epoch, confirmed);
         let is_doubted =

@@ -142,6 +142,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.HostingService/ListFleetSummaries", Operators, Leader),
     row("/fleet.v1.HomeService/ListHomes", Operators, Leader),
     row("/fleet.v1.HomeService/AcceptHome", Operators, Leader),
+    row("/fleet.v1.HomeService/DismissLoss", Operators, Leader),
     row("/fleet.v1.HomeService/ListHomeFiles", Operators, Leader),
     row("/fleet.v1.HomeService/RemoveHomeFiles", Operators, Leader),
     row("/fleet.v1.HomeService/RestoreHome", Operators, Leader),

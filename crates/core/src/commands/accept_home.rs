@@ -9,7 +9,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::EventKind,
     rejection::Rejection,
-    rules::RULES_OF_HOME_COPIES,
+    rules::{RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES},
     state::State,
 };
 
@@ -31,7 +31,11 @@ impl Apply for AcceptHome {
         if agent.placement.is_none() && !agent.takes_any_home {
             agent.takes_any_home = true;
             agent.revision = revision;
+            let next = agent.generation.next();
             state.put_agent(agent);
+            if context.rules >= RULES_OF_OUTCOMES {
+                state.change_writes(&self.agent, |writes| writes.accepted = next);
+            }
             let now = context.now();
             state.record_event(now, None, Some(self.agent.clone()), EventKind::HomeAccepted);
         }

@@ -116,6 +116,7 @@ pub(crate) fn make(
             pending: None,
             evidence: Evidence::First,
             streak: None,
+            writes: None,
             former: home.as_ref().map(|home| (home.node, Generation(0))),
             left: home.as_ref().map_or(Timestamp(0), |home| home.left),
             takes_any_home: false,

@@ -121,6 +121,7 @@ impl Apply for FenceNode {
         for id in moves.into_keys().filter(|id| !self.homes.sources.contains_key(id)) {
             state.note_chosen_home(rules, id, None, now);
         }
+        self.homes.losses.iter().for_each(|id| state.note_loss(id, now));
         Ok(Outcome::Done(revision))
     }
 }

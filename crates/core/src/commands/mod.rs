@@ -35,6 +35,7 @@ pub(crate) mod fence_node;
 pub(crate) mod hold_node;
 pub(crate) mod init_cluster;
 pub(crate) mod note_backup;
+mod note_writes;
 pub(crate) mod notifiers;
 pub(crate) mod place_agents;
 mod purge_fleet;
@@ -108,6 +109,7 @@ pub use fence_node::FenceNode;
 pub use hold_node::{HoldChange, HoldNode};
 pub use init_cluster::InitCluster;
 pub use note_backup::NoteBackup;
+pub use note_writes::{NoteWrites, WritesNote};
 pub use notifiers::{CreateNotifier, DeleteNotifier, RecordTold};
 pub use place_agents::PlaceAgents;
 pub use purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging};
@@ -277,6 +279,8 @@ pub enum Operation {
     RecordOutage(RecordOutage),
     /// See [`SetHealth`].
     SetHealth(SetHealth),
+    /// See [`NoteWrites`].
+    NoteWrites(NoteWrites),
     /// See [`SubmitTasks`].
     SubmitTasks(SubmitTasks),
     /// See [`StartAttempt`].
@@ -389,6 +393,7 @@ impl Operation {
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
             Self::SetHealth(op) => op,
+            Self::NoteWrites(op) => op,
             Self::SubmitTasks(op) => op,
             Self::StartAttempt(op) => op,
             Self::EndAttempt(op) => op,

@@ -37,6 +37,9 @@ impl Apply for PlaceAgents {
             }
             state.place(id, Some(*node), now);
             state.note_chosen_home(context.rules, id, self.homes.sources.get(id).copied(), now);
+            if self.homes.losses.contains(id) {
+                state.note_loss(id, now);
+            }
         }
         for (id, reason) in &self.homes.waiting {
             state.wait(id, *reason, now);

@@ -48,6 +48,7 @@ impl Operation {
             Self::EvictAgents(op) => op.agents.len(),
             Self::ShutDownNode(op) => op.agents.len(),
             Self::ReportHomesLost(op) => op.agents.len(),
+            Self::NoteWrites(op) => op.agents.len(),
             Self::ReportParked(op) => op.agents.len(),
             Self::ReportRestarted(op) => op.agents.len(),
             Self::ReportVersions(op) => op.running.len(),

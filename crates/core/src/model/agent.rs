@@ -400,9 +400,16 @@ pub struct Agent {
     pub revision: Revision,
     /// Its latest attempts at tasks, if they have failed. `State::streak_of` drops an old streak.
     pub streak: Option<Box<super::Streak>>,
+    /// Its writes that are at risk, or lost; none for the default.
+    pub writes: Option<Box<super::Writes>>,
 }
 
 impl Agent {
+    /// Returns the record of the writes that are at risk, or lost.
+    pub fn writes(&self) -> super::Writes {
+        self.writes.as_deref().copied().unwrap_or_default()
+    }
+
     /// Returns the specification that the owner asks for.
     pub fn wanted(&self) -> &Arc<AgentSpec> {
         self.asked.as_ref().unwrap_or(&self.spec)

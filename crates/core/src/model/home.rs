@@ -2,11 +2,11 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use fleet_types::{AgentId, NodeId, Revision, limits::HOME_AGE_MAX_S};
+use fleet_types::{AgentId, Generation, NodeId, Revision, Timestamp, limits::HOME_AGE_MAX_S};
 
 use crate::{
     model::PendingReason,
-    rules::{RULES_OF_HOME_COPIES, needed_if},
+    rules::{RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES, needed_if},
 };
 
 /// Decides with which HOME an agent starts on another node.
@@ -58,6 +58,18 @@ pub struct HomeSource {
     pub behind_ms: u64,
 }
 
+/// The record of an agent's writes that are at risk, or lost.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Writes {
+    /// True if the newest HOME may have acknowledged writes that no copy has.
+    pub are_uncopied: bool,
+    /// The node that may have writes which the agent lacks, and the time at which the agent went on
+    /// without them. An operator dismisses this note.
+    pub loss: Option<(NodeId, Timestamp)>,
+    /// The generation for which an operator has accepted any copy, even a damaged one.
+    pub accepted: Generation,
+}
+
 /// An order to erase the HOMEs, copies and earlier states of a name on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Purge {
@@ -79,11 +91,14 @@ pub struct HomePlan {
     pub sources: BTreeMap<AgentId, HomeSource>,
     /// Agents that stay without a node, with the reason.
     pub waiting: BTreeMap<AgentId, PendingReason>,
+    /// Agents that get a node, and may continue without writes that they have acknowledged.
+    pub losses: BTreeSet<AgentId>,
 }
 
 impl HomePlan {
     /// Returns the oldest rules version whose voters can read this plan.
     pub(crate) fn min_rules(&self) -> u32 {
         needed_if(*self != Self::default(), RULES_OF_HOME_COPIES)
+            .max(needed_if(!self.losses.is_empty(), RULES_OF_OUTCOMES))
     }
 }

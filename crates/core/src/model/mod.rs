@@ -56,7 +56,7 @@ pub use event::{Cause, Event, EventKind, Outage, RoleCause};
 pub use fleet::{Fleet, Wants};
 pub use grant::{Grant, GrantRole, Right};
 pub use health::{Condition, ConditionKind, Health, Phase, Standing};
-pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge};
+pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes};
 pub use models::{ModelApi, ModelRoute, Models, Provider};
 pub use node::{
     Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,

@@ -95,7 +95,9 @@ pub(crate) fn continue_with<'a>(
         let next = near.map(|near| near.node).or_else(|| planner.choose(fleet, spec));
         let Some(next) = next else { continue };
         moves.push((id.clone(), next));
-        plan.sources.extend(near.or(sources.first()).map(|source| (id.clone(), *source)));
+        let source = near.or(sources.first()).copied();
+        plan.sources.extend(source.map(|source| (id.clone(), source)));
+        plan.losses.extend(homes.may_lose(state, agent, from, source).then(|| id.clone()));
     }
     (moves, plan)
 }

@@ -16,6 +16,7 @@
 //! # Guarantees
 //! - No agent continues with a copy while the leader awaits a report that may name a newer state.
 //! - No agent starts empty while a live node is unheard, unless an operator accepts the loss.
+//! - An agent with uncopied acknowledgements waits a while for its node, and after a shutdown for good.
 //!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
@@ -30,9 +31,13 @@ use crate::{
         Agent, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus, PendingReason,
         Predecessor,
     },
+    rules::RULES_OF_OUTCOMES,
     scheduler::pending::waits_for_home,
     state::{State, recovery::is_unplaced_since_recovery},
 };
+
+/// Time by which the copy of a working keeper may be behind the end of a lease, in milliseconds.
+const KEPT_BEHIND_MS: u64 = 15_000;
 
 /// A HOME or a copy that a live node reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +78,8 @@ pub struct Homes {
     pub unheard: Vec<NodeId>,
     /// The unheard nodes that may still answer. Only a choice that loses writes waits for them.
     pub awaited: Vec<NodeId>,
+    /// Agents with uncopied acknowledgements wait for their nodes if they left after this time.
+    pub patient_since: Timestamp,
 }
 
 /// The HOMEs with which an agent may continue.
@@ -247,6 +254,22 @@ impl Homes {
         if let Some(copy) = newest.filter(|copy| has_stopped && allowance.is_of_last_stop(copy)) {
             return without_loss(copy);
         }
+        let may_return = |node: &Node| {
+            let is_away = from.lost == Some(node.id) || node.status != NodeStatus::Active;
+            is_away && (node.is_shut_down || from.left > self.patient_since)
+        };
+        let is_given_up =
+            allowance.is_accepted || matches!(from.evidence, Evidence::Asserted { .. });
+        if agent.writes().are_uncopied
+            && !is_given_up
+            && state.nodes().get(&former).is_some_and(may_return)
+        {
+            return Choice::Wait(if known.is_empty() {
+                PendingReason::HomeAway
+            } else {
+                PendingReason::HomeOld
+            });
+        }
         allowance.choose(&known).unwrap_or_else(|| {
             // A HOME that is younger than the allowed age of a copy may be lost as a whole.
             let created = if agent.inherits.is_some() { Timestamp(0) } else { agent.created };
@@ -257,6 +280,39 @@ impl Homes {
                 false => Choice::Wait(PendingReason::HomeAway),
             }
         })
+    }
+
+    /// Returns whether an agent may lack acknowledged writes if it continues with `source`.
+    ///
+    /// That is so if acknowledgements have left without a copy, or if a second node has been away
+    /// since the time of the source, because that node may have been the keeper.
+    pub(crate) fn may_lose(
+        &self,
+        state: &State,
+        agent: &Agent,
+        from: Departure<'_>,
+        source: Option<HomeSource>,
+    ) -> bool {
+        let Some((former, Generation(1..))) = from.former else { return false };
+        let behind_ms = source.map_or(u64::MAX, |it| it.behind_ms);
+        if behind_ms == 0
+            || from.left == Timestamp(0)
+            || agent.spec.wants.home.mode() == HomeMode::Local
+        {
+            return false;
+        }
+        let copied = Timestamp(from.left.0.saturating_sub(behind_ms));
+        let has_returned = |node: &Node| node.health.since > copied && node.health.failures > 0;
+        let has_gone = |node: &Node| {
+            let is_away = node.status == NodeStatus::Fenced || self.unheard.contains(&node.id);
+            node.id != former && node.health.absent_since.map_or(is_away, |at| at > copied)
+        };
+        let is_doubtful = || {
+            source.and_then(|it| state.nodes().get(&it.node)).is_some_and(has_returned)
+                || behind_ms > KEPT_BEHIND_MS && state.nodes().values().any(has_gone)
+        };
+        agent.writes().are_uncopied
+            || !agent.takes_any_home && is_doubtful() && state.rules() >= RULES_OF_OUTCOMES
     }
 
     /// Returns the HOMEs with which an agent may begin that has never had a node. `former` is the

@@ -61,6 +61,9 @@ pub fn place(state: &State, homes: Option<&Homes>, limit: usize, paused: bool) -
         };
         if let Some((node, source)) = find(&mut planner, agent, &sources, stays) {
             moves.push((agent.id.clone(), node));
+            if homes.is_some_and(|it| it.may_lose(state, agent, Departure::of(agent), source)) {
+                plan.losses.insert(agent.id.clone());
+            }
             plan.sources.extend(source.map(|source| (agent.id.clone(), source)));
         } else if waits_for_home(agent) {
             // The HOME is there now, so the agent waits for another reason.

@@ -6,7 +6,7 @@
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 
 use crate::{
-    model::{Agent, EventKind, HomeMode, HomeSource, PendingReason},
+    model::{Agent, EventKind, HomeMode, HomeSource, PendingReason, Writes},
     rules::RULES_OF_DESCENT,
     state::{Moment, State},
 };
@@ -72,6 +72,24 @@ impl State {
         if rules >= RULES_OF_DESCENT && left_behind.is_some() {
             self.record_event(now, left_behind, Some(id.clone()), EventKind::HomeLeftBehind);
         }
+    }
+
+    /// Changes the record of an agent's writes. The revision stays, because no host reads the record.
+    pub(crate) fn change_writes(&mut self, id: &AgentId, change: impl FnOnce(&mut Writes)) {
+        let Some(agent) = self.tables.agents.get_mut(id) else { return };
+        let mut writes = agent.writes();
+        change(&mut writes);
+        agent.writes = (writes != Writes::default()).then(|| writes.into());
+    }
+
+    /// Records that a newly placed agent may lack writes that it has acknowledged.
+    pub(crate) fn note_loss(&mut self, id: &AgentId, now: Moment) {
+        let placed = self.agent(id).filter(|agent| agent.placement.is_some());
+        let Some((former, _)) = placed.and_then(|agent| agent.former) else { return };
+        self.change_writes(id, |writes| {
+            writes.are_uncopied = false;
+            writes.loss = Some((former, now.at));
+        });
     }
 
     /// Lets an agent without a node wait for the given reason.

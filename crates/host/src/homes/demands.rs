@@ -54,6 +54,12 @@ const SECOND_KEEPER_WAIT: Duration = Duration::from_millis(400);
 /// Time for which a hold outlasts its last grant, so that a new leader can find the fault again.
 const HOLD_LINGERS: Duration = Duration::from_secs(8);
 
+/// Time before an acknowledgement leaves without a copy at which the renewals begin to say so. The
+/// leader must have recorded that before the node can die with the only copy.
+const NOTICE: Duration = Duration::from_millis(2_500);
+/// Most agents that a renewal names.
+const NAMED_MAX: usize = 200;
+
 /// An agent with its generation.
 pub(crate) type Run = (AgentId, u64);
 /// A keeper with the address of its API.
@@ -105,6 +111,8 @@ struct Demand {
     oldest_of_next: Option<Instant>,
     /// Number of the latest request whose acknowledgement has left without a copy; 0 for none.
     released: u64,
+    /// Shortest timeout of the requests.
+    limit: Duration,
     /// Ends the task that asks the keepers.
     _stop: DropGuard,
 }
@@ -131,11 +139,15 @@ struct Tables {
 }
 
 impl Tables {
+    fn is_holding(&self) -> bool {
+        self.hold != 0 || self.doubted.is_some_and(|at| at.elapsed() < HOLD_LINGERS)
+    }
+
     /// Records that the acknowledgement `number` leaves without a copy. Returns false if a hold
     /// forbids that.
     fn release(&mut self, run: &Run, number: u64, tenure: Tenure, cause: &'static str) -> bool {
         if !matches!(tenure, Tenure::Pinned) {
-            if self.hold != 0 || self.doubted.is_some_and(|at| at.elapsed() < HOLD_LINGERS) {
+            if self.is_holding() {
                 return false;
             }
             if let Some(demand) = self.open.get_mut(run) {
@@ -162,6 +174,19 @@ impl AnswerHold for Demands {
         if hold != 0 || is_doubted {
             tables.doubted = Some(Instant::now());
         }
+    }
+
+    fn overdue(&self) -> Vec<String> {
+        let tables: &Tables = &self.tables();
+        let overdue = tables.open.iter().filter(|(_, demand)| {
+            let patience = demand.limit.saturating_sub(NOTICE).max(demand.limit / 2);
+            demand.released > *demand.copied.borrow()
+                || !tables.is_holding() && demand.oldest.is_some_and(|at| at.elapsed() >= patience)
+        });
+        if overdue.clone().nth(NAMED_MAX).is_some() {
+            return vec!["*".into()];
+        }
+        overdue.map(|((agent, _), _)| agent.to_string()).collect()
     }
 
     fn confirmed(&self) -> (u64, u32) {
@@ -266,6 +291,7 @@ impl Demands {
                 oldest: None,
                 oldest_of_next: None,
                 released: 0,
+                limit: Duration::MAX,
                 _stop: stop.drop_guard(),
             }
         })
@@ -284,6 +310,7 @@ impl Demands {
             let tables: &mut Tables = &mut self.tables();
             let demand: &mut Demand = self.demand(tables, run);
             demand.asked += 1;
+            demand.limit = demand.limit.min(limit);
             demand.oldest.get_or_insert(began);
             demand.oldest_of_next.get_or_insert(began);
             (demand.asked, demand.copied.subscribe())

@@ -37,6 +37,9 @@ pub trait AnswerHold: Send + Sync {
 
     /// Returns the order in force, and the number of agents with answers that no keeper has.
     fn confirmed(&self) -> (u64, u32);
+
+    /// Returns the value for `RenewRequest.overdue_agents`.
+    fn overdue(&self) -> Vec<String>;
 }
 
 /// Everything that the renewal thread needs.
@@ -200,6 +203,7 @@ impl Renewal {
             relayed: false,
             holds_answers,
             uncopied_agents,
+            overdue_agents: self.answers.overdue(),
         }
     }
 
@@ -307,7 +311,7 @@ impl Renewal {
                 let pause: Duration = period / CALLS_PER_PERIOD;
                 loop {
                     let limit: Duration = deadline.saturating_duration_since(Instant::now());
-                    let answer = renew(node, channel.clone(), *request, limit).await;
+                    let answer = renew(node, channel.clone(), request.clone(), limit).await;
                     let may_pass: bool = answer.as_ref().is_err_and(|status| !is_refusal(status));
                     if !may_pass || Instant::now() + pause >= deadline {
                         return (member, answer);
@@ -344,9 +348,10 @@ async fn renew(
     request: RenewRequest,
     limit: Duration,
 ) -> Result<(NodeId, RenewResponse), Status> {
+    let asked = (request.nonce, request.epoch);
     let call = async {
         let answer = LeaseServiceClient::new(channel).renew(request).await?.into_inner();
-        if (answer.nonce, answer.epoch) != (request.nonce, request.epoch) {
+        if (answer.nonce, answer.epoch) != asked {
             return Err(Status::data_loss("the answer is to another request"));
         }
         Ok((node, answer))

@@ -2508,6 +2508,9 @@ pub struct AgentRecord {
     /// The latest replacement of the agent's HOME. Absent if there was none.
     #[prost(message, optional, tag = "782")]
     pub replacement: ::core::option::Option<Replacement>,
+    /// Its writes that are at risk, or lost. Since rules 12.
+    #[prost(message, optional, tag = "1200")]
+    pub writes: ::core::option::Option<Writes>,
 }
 impl ::prost::Name for AgentRecord {
     const NAME: &'static str = "AgentRecord";
@@ -4248,6 +4251,32 @@ impl ::prost::Name for Suspension {
         "/fleet.internal.storage.v1.Suspension".into()
     }
 }
+/// The writes of an agent that are at risk, or lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Writes {
+    /// The newest HOME may have acknowledged writes that no copy has.
+    #[prost(bool, tag = "1")]
+    pub are_uncopied: bool,
+    /// The node that may have writes which the agent lacks.
+    #[prost(uint64, optional, tag = "2")]
+    pub loss_node: ::core::option::Option<u64>,
+    /// Time at which the agent went on without them.
+    #[prost(uint64, tag = "3")]
+    pub loss_ms: u64,
+    /// The generation for which an operator has accepted any copy.
+    #[prost(uint64, tag = "4")]
+    pub accepted: u64,
+}
+impl ::prost::Name for Writes {
+    const NAME: &'static str = "Writes";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Writes".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Writes".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -4291,7 +4320,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4477,6 +4506,9 @@ pub mod command {
         /// Replaces the health of a node.
         #[prost(message, tag = "214")]
         SetHealth(super::SetHealth),
+        /// Since rules 12.
+        #[prost(message, tag = "1200")]
+        NoteWrites(super::NoteWrites),
         /// Begins the replacement of a HOME.
         #[prost(message, tag = "782")]
         ReplaceHome(super::ReplaceHome),
@@ -4726,6 +4758,9 @@ pub struct Move {
     /// Largest time by which that copy is older than the newest HOME, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub home_behind_ms: u64,
+    /// The agent may continue without writes that it has acknowledged. Since rules 12.
+    #[prost(bool, tag = "5")]
+    pub may_lose: bool,
 }
 impl ::prost::Name for Move {
     const NAME: &'static str = "Move";
@@ -6151,5 +6186,48 @@ impl ::prost::Name for SetSuspension {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.SetSuspension".into()
+    }
+}
+/// News about the writes of agents.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteWrites {
+    /// The agents.
+    #[prost(message, repeated, tag = "1")]
+    pub agents: ::prost::alloc::vec::Vec<note_writes::Run>,
+    /// 1 uncopied, 2 copied, 3 loss dismissed.
+    #[prost(uint32, tag = "2")]
+    pub note: u32,
+}
+/// Nested message and enum types in `NoteWrites`.
+pub mod note_writes {
+    /// An agent with its generation.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Run {
+        /// The agent.
+        #[prost(message, optional, tag = "1")]
+        pub agent: ::core::option::Option<super::AgentRef>,
+        /// Its generation.
+        #[prost(uint64, tag = "2")]
+        pub generation: u64,
+    }
+    impl ::prost::Name for Run {
+        const NAME: &'static str = "Run";
+        const PACKAGE: &'static str = "fleet.internal.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.internal.storage.v1.NoteWrites.Run".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.internal.storage.v1.NoteWrites.Run".into()
+        }
+    }
+}
+impl ::prost::Name for NoteWrites {
+    const NAME: &'static str = "NoteWrites";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NoteWrites".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NoteWrites".into()
     }
 }

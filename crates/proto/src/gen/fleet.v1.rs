@@ -3181,6 +3181,45 @@ impl ::prost::Name for HomeReplacement {
         "/fleet.v1.HomeReplacement".into()
     }
 }
+/// Request of DismissLoss.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DismissLossRequest {
+    /// The agent, as `fleets/FLEET/agents/AGENT`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Makes the call safe to repeat.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DismissLossRequest {
+    const NAME: &'static str = "DismissLossRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DismissLossRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DismissLossRequest".into()
+    }
+}
+/// Response of DismissLoss.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DismissLossResponse {
+    /// True if the agent had a loss before this call, and has none now.
+    #[prost(bool, tag = "1")]
+    pub dismissed: bool,
+}
+impl ::prost::Name for DismissLossResponse {
+    const NAME: &'static str = "DismissLossResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DismissLossResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DismissLossResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod home_service_client {
     #![allow(
@@ -3328,6 +3367,33 @@ pub mod home_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.HomeService", "AcceptHome"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Ends the problem of an agent that may have lost acknowledged messages. From then on, the HOME
+        /// with these messages expires like other earlier states.
+        pub async fn dismiss_loss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DismissLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DismissLossResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.HomeService/DismissLoss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.HomeService", "DismissLoss"));
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
@@ -3616,6 +3682,15 @@ pub mod home_service_server {
             tonic::Response<super::AcceptHomeResponse>,
             tonic::Status,
         >;
+        /// Ends the problem of an agent that may have lost acknowledged messages. From then on, the HOME
+        /// with these messages expires like other earlier states.
+        async fn dismiss_loss(
+            &self,
+            request: tonic::Request<super::DismissLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DismissLossResponse>,
+            tonic::Status,
+        >;
         /// Replaces the HOME of a stopped agent by an earlier state.
         ///
         /// The replaced HOME becomes an earlier state itself, so that it can be restored in turn. Call
@@ -3867,6 +3942,51 @@ pub mod home_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AcceptHomeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.HomeService/DismissLoss" => {
+                    #[allow(non_camel_case_types)]
+                    struct DismissLossSvc<T: HomeService>(pub Arc<T>);
+                    impl<
+                        T: HomeService,
+                    > tonic::server::UnaryService<super::DismissLossRequest>
+                    for DismissLossSvc<T> {
+                        type Response = super::DismissLossResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DismissLossRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HomeService>::dismiss_loss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DismissLossSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -31210,6 +31330,8 @@ crate::codec::messages_of_calls!(
     DeleteSecretResponse,
     DemoteNodeRequest,
     DemoteNodeResponse,
+    DismissLossRequest,
+    DismissLossResponse,
     DrainNodeRequest,
     DrainNodeResponse,
     EditBotRequest,

@@ -142,6 +142,7 @@ impl ScriptedHost {
                     epoch,
                     nonce,
                     relayed: false,
+                    overdue_agents: self.demands.overdue(),
                     holds_answers,
                     uncopied_agents: uncopied + u32::from(self.sickness().has_uncopied_answers),
                 };

@@ -41,7 +41,7 @@ use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
 };
-use fleet_runtime::clock;
+use fleet_runtime::{Timers, clock};
 use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
 use futures::FutureExt;
 use tokio::{
@@ -138,8 +138,7 @@ struct Inner {
     /// Keepers of the HOMEs on each node.
     keepers: BTreeMap<NodeId, Keepers>,
     readers: readers::Readers,
-    /// Agents whose lost nodes had acknowledged more than their keepers had.
-    stranded: BTreeMap<AgentId, on_demand::Stranded>,
+    timers: Timers,
     /// Copies for planned moves, by agent and next node.
     wishes: BTreeMap<(AgentId, NodeId), Wish>,
     /// Drained nodes, each with the time at which this leader first saw the drain.
@@ -207,14 +206,14 @@ impl Copies {
     }
 
     /// Forgets everything, because another node led before.
-    pub(crate) fn clear(&self) {
-        *self.inner() = Inner::default();
+    pub(crate) fn clear(&self, timers: &Timers) {
+        *self.inner() = Inner { timers: *timers, ..Inner::default() };
     }
 
     /// Forgets what a host reported.
     pub(crate) fn forget_node(&self, node: NodeId) {
         let mut inner = self.inner();
-        inner.note_stranded(node);
+
         if let Some(last) = inner.hosts.remove(&node) {
             inner.with_files.update(node, &last.homes, &BTreeMap::new());
         }
@@ -331,7 +330,8 @@ impl Copies {
     /// Returns what the scheduler must know to place these agents.
     pub fn known<'a>(&self, state: &State, agents: impl Iterator<Item = &'a AgentId>) -> Homes {
         let (now, mut inner) = (clock::now(), self.inner());
-        let mut homes = Homes { is_complete: true, ..Homes::default() };
+        let patient_since = Timestamp(now.0.saturating_sub(inner.timers.uncopied_wait_ms));
+        let mut homes = Homes { is_complete: true, patient_since, ..Homes::default() };
         for node in state.nodes().values().filter(|node| node.status == NodeStatus::Active) {
             if !inner.hosts.contains_key(&node.id) {
                 let since = inner.awaited.entry(node.id).or_insert_with(Instant::now);

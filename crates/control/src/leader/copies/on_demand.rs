@@ -5,9 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{
-    Agent, Node, NodeStatus, Schedulable, State, model::Placement, rules::RULES_OF_COPIES_ON_DEMAND,
-};
+use fleet_core::{Agent, Node, NodeStatus, Schedulable, State, rules::RULES_OF_COPIES_ON_DEMAND};
 use fleet_proto::{
     host::{HomeReport, Keeper, Keepers},
     v1::UncopiedAnswers,
@@ -21,8 +19,8 @@ use super::{Copies, Inner, Reported, keepers::source};
 /// Time after a placement in which the leader asks often whether the HOME has arrived.
 const ARRIVAL_MS: u64 = 5_000;
 
-/// Time for which the leader remembers that a lost node had acknowledgements without a copy.
-const STRANDED_KEPT: Duration = Duration::from_secs(3_600);
+/// Age from which on a reported acknowledgement is no news. Its copy may have come and gone since.
+const UNCOVERED_MAX: Duration = Duration::from_secs(10);
 
 /// The most urgent of the HOMEs that are on their way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,36 +31,11 @@ pub(super) enum Arrivals {
     Imminent,
 }
 
-/// A HOME on a lost node, with acknowledged messages that no copy has.
-pub(super) struct Stranded {
-    node: NodeId,
-    uid: u32,
-    generation: u64,
-    noted: Instant,
-}
-
 fn copies_on_demand(node: &Node) -> bool {
     node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPIES_ON_DEMAND)
 }
 
 impl Inner {
-    /// Notes the agents of a lost node whose latest exception is newer than all their copies.
-    pub(super) fn note_stranded(&mut self, node: NodeId) {
-        self.stranded.retain(|_, it| it.noted.elapsed() < STRANDED_KEPT);
-        let Some(host) = self.hosts.get(&node) else { return };
-        for (id, reports) in &host.homes {
-            let latest = |it: &HomeReport| Some((it.uid, it.generation, host.uncopied(it)?.age_ms));
-            let Some((uid, generation, age_ms)) = reports.iter().find_map(latest) else { continue };
-            let is_copied: bool = self.of(id, uid).iter().any(|it| {
-                it.report.is_copy && it.report.generation == generation && it.age_ms < age_ms
-            });
-            if !is_copied {
-                let noted: Instant = Instant::now();
-                self.stranded.insert(id.clone(), Stranded { node, uid, generation, noted });
-            }
-        }
-    }
-
     /// Sorts the orders by the nodes of their agents. Returns the nodes whose keepers have changed.
     pub(super) fn name_keepers(&mut self, state: &State) -> Vec<NodeId> {
         let up = || state.nodes().values().filter(|node| node.status == NodeStatus::Active);
@@ -136,8 +109,13 @@ impl Copies {
     pub fn is_due(&self, state: &State, agent: &Agent, since: Instant) -> bool {
         let Some(keepers) = self.keepers(state, agent) else { return false };
         keepers.into_iter().for_each(|node| self.call(node));
-        !self.of(agent).iter().any(|found| {
-            let is_later: bool = u128::from(found.age_ms) < since.elapsed().as_millis();
+        !self.has_copy_since(agent, since.elapsed())
+    }
+
+    /// Returns whether a copy of an agent's present HOME is younger than `age`.
+    pub fn has_copy_since(&self, agent: &Agent, age: Duration) -> bool {
+        self.of(agent).iter().any(|found| {
+            let is_later: bool = u128::from(found.age_ms) < age.as_millis();
             found.report.is_copy && found.report.generation == agent.generation.0 && is_later
         })
     }
@@ -149,18 +127,13 @@ impl Copies {
         host.homes.get(&agent.id)?.iter().find_map(|report| host.uncopied(report))
     }
 
-    /// Returns the agents that have just continued without messages that they had acknowledged,
-    /// each with the node that has these messages.
-    pub fn with_lost_messages(&self, state: &State) -> Vec<(AgentId, NodeId)> {
-        let has_left = |(id, it): (&AgentId, &Stranded)| {
-            let agent: &Agent = state.agent(id).filter(|agent| agent.uid == it.uid)?;
-            let place: &Placement = agent.placement.as_ref()?;
-            let is_next: bool = agent.generation.0 == it.generation + 1;
-            let has_home: bool = place.node == it.node || place.home == Some(it.node);
-            let is_recent: bool = it.noted.elapsed() < STRANDED_KEPT;
-            (is_next && !has_home && is_recent).then(|| (id.clone(), it.node))
+    /// Returns the agents whose latest acknowledgement without a copy is newer than all copies.
+    pub(in crate::leader) fn with_uncovered_answers(&self, state: &State) -> Vec<AgentId> {
+        let is_uncovered = |agent: &Agent| {
+            let age = self.uncopied_of(agent).map(|it| Duration::from_millis(it.age_ms));
+            age.is_some_and(|age| age < UNCOVERED_MAX && !self.has_copy_since(agent, age))
         };
-        self.inner().stranded.iter().filter_map(has_left).collect()
+        self.uncopied().into_keys().filter(|id| state.agent(id).is_some_and(is_uncovered)).collect()
     }
 
     /// Returns all agents with acknowledgements that have left without a copy.

@@ -316,9 +316,14 @@ impl Session {
         if let Some(histories) = response.histories {
             copies.report_histories(self.node, histories);
         }
+        let mut answers = response.homes.iter().flat_map(|it| &it.uncopied_answers);
+        let has_uncopied = answers.any(|it| Duration::from_millis(it.age_ms) < 2 * HOMES_PAUSE);
         copies.report_room(self.node, response.room);
         if copies.report(self.node, response.homes) {
             self.leader.driver.wake(&[Topic::Homes]);
+        }
+        if has_uncopied {
+            self.leader.leases.reports.overdue.notify_one();
         }
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;

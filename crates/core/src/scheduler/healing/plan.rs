@@ -270,6 +270,9 @@ fn check_fence(
         if agent.desired == Desired::Running && (facts.acknowledges_directly)(agent) {
             return Err(Hindrance::DirectChannel(agent.id.clone()));
         }
+        if agent.writes().are_uncopied {
+            return Err(Hindrance::Unconfirmed);
+        }
         let copied = newest_copy(facts, agent).map_or(agent.created, |(_, at)| at);
         let is_unsure = !facts.homes.is_complete || absence.is_some_and(|at| copied <= at);
         if is_unsure || homes.waiting.contains_key(&agent.id) {

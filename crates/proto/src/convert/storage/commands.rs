@@ -22,6 +22,7 @@ fn put_moves(moves: &[(AgentId, NodeId)], homes: &core::HomePlan) -> Vec<wire::M
             agent: Some(put_agent_ref(id)),
             node: node.0,
             home_node: source.map_or(0, |source| source.node.0),
+            may_lose: homes.losses.contains(id),
             home_behind_ms: source.map_or(0, |source| source.behind_ms),
         }
     };
@@ -48,6 +49,7 @@ fn get_moves(
             let source = core::HomeSource { node, behind_ms: moved.home_behind_ms };
             homes.sources.insert(agent.clone(), source);
         }
+        homes.losses.extend(moved.may_lose.then(|| agent.clone()));
         nodes.push((agent, NodeId(moved.node)));
     }
     for waiting in awaited {
@@ -179,6 +181,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::Reseal(o) => Wire::Reseal(super::reseal::put(o)),
         Op::ReplaceHome(o) => Wire::ReplaceHome(super::replacements::put_begin(o)),
         Op::AdvanceReplacement(o) => Wire::AdvanceReplacement(super::replacements::put_advance(o)),
+        Op::NoteWrites(o) => Wire::NoteWrites(super::writes::put_command(o)),
         Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
         Op::SetSite(o) => Wire::SetSite(site::put_set(o)),
@@ -620,6 +623,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::Reseal(o) => Op::Reseal(super::reseal::get(o)?),
         Wire::ReplaceHome(o) => Op::ReplaceHome(super::replacements::get_begin(o)?),
         Wire::AdvanceReplacement(o) => Op::AdvanceReplacement(super::replacements::get_advance(o)?),
+        Wire::NoteWrites(o) => Op::NoteWrites(super::writes::get_command(o)?),
         Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
         Wire::SetSite(o) => Op::SetSite(site::get_set(o)?),

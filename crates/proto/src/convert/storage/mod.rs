@@ -26,6 +26,7 @@ mod site;
 mod tasks;
 mod usage;
 mod webhooks;
+mod writes;
 
 use fleet_core::{
     self as core,
@@ -133,6 +134,9 @@ coded!(put_cost, get_cost, core::Cost, "cost of a change",
     4 => core::Cost::Live);
 coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
     1 => core::HomeMode::Follow, 2 => core::HomeMode::Exact, 3 => core::HomeMode::Local);
+coded!(put_writes_note, get_writes_note, core::commands::WritesNote, "note on writes",
+    1 => core::commands::WritesNote::Uncopied, 2 => core::commands::WritesNote::Copied,
+    3 => core::commands::WritesNote::Dismissed);
 coded!(put_cause, get_cause, core::Cause, "cause",
     1 => core::Cause::Operator, 2 => core::Cause::Drain, 3 => core::Cause::Rebalance,
     4 => core::Cause::UnfitNode, 5 => core::Cause::PortsTaken,

@@ -411,6 +411,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
         evidence: Some(put_evidence(&a.evidence)),
         created_ms: a.created.0,
         revision: a.revision.0,
+        writes: a.writes.as_deref().map(super::writes::put),
         streak: a.streak.as_deref().map(super::tasks::put_streak),
         former: a.former.map(|(node, generation)| wire::FormerPlacement {
             node: node.0,
@@ -461,6 +462,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         placement: a.placement.map(placement).transpose()?,
         pending: if a.pending == 0 { None } else { Some(get_pending(a.pending)?) },
         evidence: get_evidence(a.evidence)?,
+        writes: a.writes.map(super::writes::get).map(Box::new),
         streak: a.streak.map(super::tasks::get_streak).transpose()?.map(Box::new),
         former: a.former.map(|former| (NodeId(former.node), Generation(former.generation))),
         stated: Revision(a.stated),

@@ -199,6 +199,7 @@ impl HomeService for Cluster {
     unused! { replace_home ReplaceHomeRequest ReplaceHomeResponse }
     unused! { upload_home Upload UploadHomeResponse }
     unused! { accept_home AcceptHomeRequest AcceptHomeResponse }
+    unused! { dismiss_loss DismissLossRequest DismissLossResponse }
     unused! { purge_home PurgeHomeRequest PurgeHomeResponse }
 }
 

@@ -3,6 +3,7 @@
 mod accept;
 mod archive;
 mod directory;
+mod dismiss;
 mod export;
 mod files;
 #[cfg(test)]
@@ -57,6 +58,17 @@ pub enum Home {
         /// Waiting for the result.
         #[command(flatten)]
         wait: Wait,
+    },
+    /// End the problem of an agent that may have lost messages
+    ///
+    /// The HOME with these messages then expires like other earlier states.
+    Dismiss {
+        /// Name of the agent, like demo/a1
+        #[arg(value_name = "FLEET/AGENT", required_unless_present = "all")]
+        agent: Option<String>,
+        /// All agents with such a problem
+        #[arg(long, conflicts_with = "agent")]
+        all: bool,
     },
     /// Replace the HOME of an agent by an earlier state
     ///
@@ -190,6 +202,8 @@ pub async fn run(global: &Global, client: &Client, command: Home) -> Result<()> 
         Home::Accept { fleet, node, wait, .. } => {
             accept::run_for_all(client, fleet.as_deref(), node.as_deref(), wait).await
         }
+        Home::Dismiss { agent: Some(agent), .. } => dismiss::run(client, &agent).await,
+        Home::Dismiss { .. } => dismiss::run_for_all(client).await,
         Home::Restore { agent, state, node, wait } => {
             restore::run(client, &agent, &state, node.as_deref(), wait).await
         }
