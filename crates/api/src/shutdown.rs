@@ -6,7 +6,9 @@ use std::{collections::BTreeSet, sync::Mutex};
 
 use fleet_control::proposer::{Build, SMALL};
 use fleet_core::{
-    NodeStatus, Operation, Rejection, State, commands::ShutDownNode, scheduler::shutdown::hand_over,
+    NodeStatus, Operation, Rejection, State,
+    commands::ShutDownNode,
+    scheduler::shutdown::{Ways, hand_over},
 };
 use fleet_proto::{
     convert::api::count,
@@ -42,21 +44,28 @@ impl FinishedNodes {
 }
 
 impl Api {
-    /// Closes a node and asks its agents to leave, unless both have happened.
-    async fn close_for_shutdown(&self, node: NodeId, epoch: Epoch) -> Result<(), Status> {
+    /// Closes a node and asks its agents to leave, unless both have happened. Returns the number of
+    /// agents that leave later.
+    async fn close_for_shutdown(&self, node: NodeId, epoch: Epoch) -> Result<usize, Status> {
         let due = self.read(|state| {
             let known = state.nodes().get(&node).ok_or(Rejection::NodeUnknown(node))?;
-            let agents = hand_over(state, node, |agent| self.copies.keeper(agent));
-            Ok((!known.is_shut_down || !agents.is_empty()).then_some(agents))
+            let ways = Ways {
+                keeper: &|agent| self.copies.keeper(agent),
+                doubtful: &|agent| self.copies.doubtful_nodes(state, agent),
+                detour: &|agent, to| self.copies.detour(agent, to),
+            };
+            Ok((known.is_shut_down, hand_over(state, node, &ways)))
         });
-        let Some(agents) = due.await?.map_err(|rejection| from_rejection(&rejection))? else {
-            return Ok(());
-        };
+        let (is_closed, (agents, following)) =
+            due.await?.map_err(|rejection| from_rejection(&rejection))?;
+        if is_closed && agents.is_empty() {
+            return Ok(following);
+        }
         tracing::info!(node.id = node.0, agents = agents.len(), "a node shuts down");
         let bytes = (agents.len() + 1) * SMALL;
         let operation = Operation::ShutDownNode(ShutDownNode { node, epoch, agents });
         let build: Build = Box::new(move |_| Ok(operation));
-        self.proposer.commit(None, bytes, build).await.map(drop)
+        self.proposer.commit(None, bytes, build).await.map(|_| following)
     }
 }
 
@@ -71,12 +80,12 @@ impl ShutdownService for Api {
         };
         let ShutDownRequest { epoch, stopped_ms, is_finished } = request.into_inner();
         let epoch = Epoch(epoch);
-        self.close_for_shutdown(node, epoch).await?;
+        let following = self.close_for_shutdown(node, epoch).await?;
         self.finished_nodes.note(node, epoch, is_finished);
         let response = self.raft.read(|state| {
             let unsaved = |stopped_ms| self.copies.count_unsaved(state, node, stopped_ms);
             ShutDownResponse {
-                homes_awaited: count(stopped_ms.map_or(0, unsaved)),
+                homes_awaited: count(stopped_ms.map_or(0, unsaved) + following),
                 nodes_awaited: count(self.finished_nodes.count_others(state)),
             }
         });

@@ -43,6 +43,7 @@ mod index;
 mod mistakes;
 pub mod model;
 mod rejection;
+mod restrictions;
 pub mod rules;
 pub mod scheduler;
 mod state;

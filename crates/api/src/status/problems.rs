@@ -583,11 +583,12 @@ pub(super) fn called(state: &State, id: NodeId) -> Option<String> {
     state.nodes().get(&id).map(|node| format!("node {id} ({})", node.name))
 }
 
-/// Describes each blocked port, with the nodes that cannot reach it.
+/// Describes the blocked ports: one problem for each pair of nodes, or for a node that several
+/// others cannot reach.
 pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
     let links: Vec<_> = found.blocked.iter().collect();
     let by_port = links.chunk_by(|(one, _), (other, _)| one.address == other.address);
-    let problems = by_port.filter_map(|links| {
+    let sentences = by_port.filter_map(|links| {
         let (link, why) = links.first()?;
         let purposes = ports::purposes(&state.nodes().get(&link.to)?.address);
         let (address, purpose) = purposes.into_iter().find(|(at, _)| *at == link.address)?;
@@ -598,12 +599,25 @@ pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
             few => few.join(" and "),
         };
         let to = called(state, link.to)?;
-        let message =
-            format!("{from} cannot reach {to} at {address}, the port for {purpose}: {why}");
-        let action = "allow TCP to that port in the firewalls of the nodes and between them";
-        Some(about_node(link.to, problem("PORT_BLOCKED", message, action)))
+        let other = if links.len() == 1 { link.from } else { link.to };
+        let pair = (link.to.min(other), link.to.max(other));
+        Some((
+            pair,
+            link.to,
+            format!("{from} cannot reach {to}"),
+            format!("at {address}, the port for {purpose}: {why}"),
+        ))
     });
-    problems.collect()
+    let action = "allow TCP to that port in the firewalls of the nodes and between them";
+    let mut problems: BTreeMap<(NodeId, NodeId), Problem> = BTreeMap::new();
+    for (pair, to, nodes, port) in sentences {
+        let new = || about_node(to, problem("PORT_BLOCKED", String::new(), action));
+        let message = &mut problems.entry(pair).or_insert_with(new).message;
+        let separator = if message.is_empty() { "" } else { "; " };
+        let subject = if message.contains(&nodes) { "nor" } else { &nodes };
+        *message = format!("{message}{separator}{subject} {port}");
+    }
+    problems.into_values().collect()
 }
 
 /// Describes the nodes whose clocks differ from those of most nodes.
@@ -633,7 +647,7 @@ pub(crate) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
 /// Describes agents that would lose more than some seconds of work with their nodes.
 pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
     let action =
-        "`fleet-cluster agent get` says why; a full disk, say, or a HOME with very many files";
+        "`fleet-cluster agent get` shows the keeper and its error; the leader tries other keepers";
     let describe = |agent: &AgentId, reason: &str, what: &str| {
         about(resource::agent(agent), problem(reason, format!("agent {agent}: {what}"), action))
     };

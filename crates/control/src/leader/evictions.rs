@@ -9,7 +9,7 @@ use std::{
 use fleet_core::{
     Agent, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
     accepts_agents,
-    scheduler::{drain::drains, rebalance::Arriving},
+    scheduler::{drain::drains_avoiding, rebalance::Arriving},
 };
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
@@ -209,7 +209,8 @@ pub(super) async fn run(leader: Leader, mut duty: Duty) {
         let asked = leader.raft.read(|state| {
             moved.add_leaving(state);
             let arriving = moved.arriving(state, &leader.observed);
-            let mut asked = drains(state, clock::now(), &arriving);
+            let doubtful = |agent: &Agent| leader.copies.doubtful_nodes(state, agent);
+            let mut asked = drains_avoiding(state, clock::now(), &arriving, &doubtful);
             if homes_follow {
                 let patient: BTreeSet<NodeId> =
                     waits.patient_nodes(state, leader.timers.interrupt_wait_ms);

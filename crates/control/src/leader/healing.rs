@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, NodeStatus, Operation, Role, State,
+    Agent, Cause, EvictAgents, Node, NodeStatus, Operation, Role, State,
     rules::RULES_OF_HEALING,
     scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
 };
@@ -32,18 +32,34 @@ const PAUSE: Duration = Duration::from_millis(500);
 const COMMIT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for another voter to take over.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// Pause after a handover that has failed.
+/// Pause after a handover. Each further one within the second time doubles the pause, because voters
+/// with different views could pass the lead in a circle.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
+const HANDOVERS_KEPT: Duration = Duration::from_secs(600);
 /// The channel that acknowledges through its node even when it keeps a connection of its own.
 const HELD_CHANNEL: &str = "telegram";
 
 /// The leader's present action on each sick node, which `status` explains.
 #[derive(Default)]
-pub struct Remedies(Mutex<BTreeMap<NodeId, Remedy>>);
+pub struct Remedies {
+    actions: Mutex<BTreeMap<NodeId, Remedy>>,
+    /// The recent times at which this node has tried to hand over, in any term.
+    handovers: Mutex<Vec<Instant>>,
+}
 
 impl Remedies {
     fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, Remedy>> {
-        self.0.lock().expect("no holder panics")
+        self.actions.lock().expect("no holder panics")
+    }
+
+    /// Returns whether this node may hand over now, and counts that handover.
+    fn begin_handover(&self) -> bool {
+        let mut times = self.handovers.lock().expect("no holder panics");
+        times.retain(|at| at.elapsed() < HANDOVERS_KEPT);
+        let is_due =
+            times.last().is_none_or(|at| at.elapsed() >= HANDOVER_PAUSE * (1 << times.len()) / 2);
+        times.extend(is_due.then(Instant::now));
+        is_due
     }
 
     /// Returns the action on a node; none if no agent is known to suffer there.
@@ -90,6 +106,7 @@ fn remedies(
         leader: leader.raft.id(),
         lease_end: clock::now().plus_ms(CONFIRMATION_MS + leader.timing.lease_ms),
         acknowledges_directly: &|agent| acknowledges_directly(leader, state, agent),
+        doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
     };
     healing::plan(state, &facts)
 }
@@ -148,11 +165,31 @@ fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
         || signs.values().any(Signs::are_suspicious);
     *leader.observed.remedies.all() = remedies;
     let unfit = healing::unfit_to_lead(state, &signs, diagnosis.is_minority);
-    let hands_over = unfit.contains(&leader.raft.id())
-        && state.nodes().values().any(|it| {
-            it.role == Role::Voter && it.status == NodeStatus::Active && !unfit.contains(&it.id)
-        });
-    Pass { operations, handover: hands_over.then_some(unfit), is_waiting }
+    let handover = worse_voters(leader, state, &signs, &unfit);
+    Pass { operations, is_waiting: is_waiting || handover.is_some() || !unfit.is_empty(), handover }
+}
+
+/// Returns the voters that must not take over, if another voter would lead better than this node.
+fn worse_voters(
+    leader: &Leader,
+    state: &State,
+    signs: &BTreeMap<NodeId, Signs>,
+    unfit: &BTreeSet<NodeId>,
+) -> Option<BTreeSet<NodeId>> {
+    let findings = leader.links.findings();
+    let rank = |node: &Node| {
+        let is_unfit = unfit.contains(&node.id);
+        let is_cut_off = is_unfit && signs.get(&node.id).is_some_and(Signs::is_cut_off);
+        // The previous leader may have had worse links, which a new leader does not know at once.
+        (is_cut_off, findings.count_broken(state, node.id), is_unfit && findings.leader.is_some())
+    };
+    let voters = state.nodes().values().filter(|it| it.role == Role::Voter);
+    let is_able = |it: &Node| {
+        it.status == NodeStatus::Active && !it.is_shut_down && findings.why_unordered(it).is_none()
+    };
+    let best = voters.clone().filter(|it| is_able(it)).map(rank).min()?;
+    (best < rank(state.nodes().get(&leader.raft.id())?))
+        .then(|| voters.filter(|it| !is_able(it) || rank(it) != best).map(|it| it.id).collect())
 }
 
 async fn commit(leader: &Leader, operation: Operation) -> Result<(), String> {
@@ -174,7 +211,7 @@ pub(super) const RHYTHM: Rhythm =
 
 pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let mut pending = Pending::default();
-    let mut next_handover = Instant::now();
+
     let mut is_waiting = true;
     leader.observed.remedies.all().clear();
     loop {
@@ -191,10 +228,9 @@ pub(super) async fn run(leader: Leader, mut duty: Duty) {
             tracing::warn!(status = error, "could not record a step of healing; trying again");
             duty.fail(error);
         }
-        if let Some(unfit) = pass.handover.filter(|_| Instant::now() >= next_handover) {
-            tracing::warn!("this leader is sick, so another voter takes over");
+        if let Some(unfit) = pass.handover.filter(|_| leader.observed.remedies.begin_handover()) {
+            tracing::warn!("this leader is sick or badly connected, so another voter takes over");
             duty.wait(leader.raft.transfer_leadership_avoiding(&unfit, HANDOVER_MAX)).await;
-            next_handover = Instant::now() + HANDOVER_PAUSE;
         }
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! A blocked port may do no harm until another node leads or an agent moves, so the leader looks
 //! for such ports in advance. The findings stay in memory, and `status` shows them.
+//! The choice of keepers reads them, and so does the choice of the leader in `healing.rs`.
 //!
-//! A port counts as blocked only if the daemons at both ends answer the leader, and if the same try
+//! A port counts as blocked only if the daemons at both ends are known to run, and if the same try
 //! fails in two rounds in a row. So a node that is down or restarts causes no finding.
 
 use std::{
@@ -36,8 +37,6 @@ const RECHECK: Duration = Duration::from_secs(2);
 const PAUSE_FOR_EACH_NODE: Duration = Duration::from_millis(50);
 /// Time that a round may take for each node, if all nodes are silent.
 const ROUND_FOR_EACH_NODE: Duration = Duration::from_secs(2);
-/// Longest wait for another voter to take over.
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
 
 /// A port that one node cannot reach.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +60,34 @@ pub struct Findings {
     pub usual_clock: Option<NodeId>,
     /// Nodes whose clocks are so wrong that they refuse certificates.
     pub refusing: BTreeSet<NodeId>,
+    /// The node that has asked; none until two rounds agree, or a round finds nothing.
+    pub(super) leader: Option<NodeId>,
+}
+
+impl Findings {
+    /// Returns why the leader cannot send its orders to a node.
+    pub(super) fn why_unordered(&self, to: &fleet_core::Node) -> Option<String> {
+        let address = &to.address.peer;
+        let why =
+            self.blocked.get(&Link { to: to.id, address: address.clone(), from: self.leader? })?;
+        Some(format!("from the leader, {address}: {why}"))
+    }
+
+    /// Counts the nodes with which a voter could not work as the leader, and the nodes with which it
+    /// shares any blocked port.
+    pub(super) fn count_broken(&self, state: &State, voter: NodeId) -> [usize; 2] {
+        let own = self
+            .blocked
+            .keys()
+            .filter(|it| it.from != it.to && (it.from == voter || it.to == voter));
+        let other = |it: &Link| if it.from == voter { it.to } else { it.from };
+        let is_for_orders =
+            |it: &&Link| state.nodes().get(&it.to).is_some_and(|to| to.address.peer == it.address);
+        [
+            BTreeSet::from_iter(own.clone().filter(is_for_orders).map(other)).len(),
+            BTreeSet::from_iter(own.map(other)).len(),
+        ]
+    }
 }
 
 /// The latest findings of this leader.
@@ -121,7 +148,17 @@ fn pairs(members: &[Member]) -> Vec<(&Member, Vec<&Member>)> {
 
 /// Draws the conclusions from the reactions of all members.
 fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings {
-    let is_up = |id: NodeId| !matches!(reactions.get(&id), None | Some(Reaction::Silent(_)));
+    let mut reached = BTreeSet::new();
+    for (from, tried) in pairs(members) {
+        if let Some(Reaction::Tried { blocked, .. }) = reactions.get(&from.id) {
+            reached.extend(
+                tried.iter().filter(|to| !blocked.contains_key(&to.address.peer)).map(|to| to.id),
+            );
+        }
+    }
+    let is_up = |id: NodeId| {
+        reached.contains(&id) || !matches!(reactions.get(&id), None | Some(Reaction::Silent(_)))
+    };
     let mut findings = Findings::default();
     let mut clocks = Vec::new();
     for (from, tried) in pairs(members) {
@@ -150,19 +187,6 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
     findings
 }
 
-/// Returns whether no other voter reaches the API of the leader `own`, so that all calls fail.
-///
-/// No port of another voter may be blocked, because the leadership could otherwise go in a circle.
-fn should_hand_over(own: NodeId, members: &[Member], findings: &Findings) -> bool {
-    let Some(leader) = members.iter().find(|it| it.id == own) else { return false };
-    let others: Vec<&Member> = members.iter().filter(|it| it.is_voter && it.id != own).collect();
-    let is_better = |voter: &&Member| {
-        let link: Link = Link { to: own, address: leader.address.api.clone(), from: voter.id };
-        findings.blocked.contains_key(&link) && findings.blocked.keys().all(|it| it.to != voter.id)
-    };
-    !others.is_empty() && others.iter().all(is_better)
-}
-
 async fn round(leader: &Leader, members: &[Member]) -> Findings {
     let mut calls = Vec::new();
     for (from, tried) in pairs(members) {
@@ -175,7 +199,8 @@ async fn round(leader: &Leader, members: &[Member]) -> Findings {
     judge(members, &reactions)
 }
 
-pub(super) const RHYTHM: Rhythm = Rhythm::new("checks of ports", &[Topic::Nodes]).with_pause(POLL);
+pub(super) const RHYTHM: Rhythm =
+    Rhythm::new("checks of ports", &[Topic::Nodes, Topic::Signs]).with_pause(POLL);
 
 /// Checks all nodes from time to time, and whenever a node comes or goes.
 pub(super) async fn run(leader: Leader, mut duty: Duty) {
@@ -194,17 +219,27 @@ pub(super) async fn run(leader: Leader, mut duty: Duty) {
         findings.blocked.retain(|link, _| suspected.contains(link));
         suspected = failed;
         log_news(&leader.links.findings(), &findings);
-        let hands_over: bool = should_hand_over(leader.raft.id(), &known, &findings);
+        let is_api = |link: &&Link| known.iter().any(|it| it.address.api == link.address);
+        leader.copies.note_blocked(
+            findings.blocked.keys().filter(is_api).map(|it| (it.from, it.to)).collect(),
+        );
+        findings.leader = leader
+            .links
+            .findings()
+            .leader
+            .or((findings.blocked.len() == suspected.len()).then(|| leader.raft.id()));
         leader.links.publish(findings);
-        if hands_over {
-            tracing::warn!("no voter reaches this leader's API port, so another voter takes over");
-            duty.wait(leader.raft.transfer_leadership(HANDOVER_MAX)).await;
+        if !suspected.is_empty() {
+            leader.driver.wake(&[Topic::Signs]);
         }
         let next = Instant::now() + if is_calm { usual_pause } else { usual_pause.min(RECHECK) };
         let pause = PAUSE_FOR_EACH_NODE * count;
         duty.wait_long(pause, sleep(pause)).await;
         while Instant::now() < next && leader.raft.read(members) == known {
             duty.rest(Next::Deadline(next.saturating_duration_since(Instant::now()))).await;
+            if leader.links.probes.have_failed_calls() {
+                break;
+            }
         }
     }
 }
@@ -241,16 +276,6 @@ mod tests {
 
     fn judged(reactions: [Reaction; 3]) -> Findings {
         judge(&cluster(3), &(1..).map(NodeId).zip(reactions).collect())
-    }
-
-    #[test]
-    fn a_leader_hands_over_only_to_voters_that_are_better_off() {
-        let hands_over = |reactions| should_hand_over(NodeId(1), &cluster(3), &judged(reactions));
-        let shut_out = || tried(&["n1:7400"], 0);
-        assert!(hands_over([tried(&[], 0), shut_out(), shut_out()]));
-        assert!(!hands_over([tried(&[], 0), shut_out(), tried(&[], 0)]));
-        assert!(!hands_over([tried(&["n2:7400"], 0), shut_out(), shut_out()]));
-        assert!(!should_hand_over(NodeId(1), &cluster(1), &Findings::default()));
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub(crate) mod roll_agents;
 pub(crate) mod schedules;
 pub(crate) mod separate_fleets;
 pub(crate) mod set_agent_desired;
+mod set_bans;
 pub(crate) mod set_compatibility;
 mod set_health;
 pub(crate) mod set_move_policy;
@@ -133,6 +134,7 @@ pub use roll_agents::{RollAgents, RolledAgent};
 pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
 pub use separate_fleets::SeparateFleets;
 pub use set_agent_desired::SetAgentDesired;
+pub use set_bans::SetBans;
 pub use set_compatibility::SetCompatibility;
 pub use set_health::SetHealth;
 pub use set_move_policy::SetMovePolicy;
@@ -279,6 +281,8 @@ pub enum Operation {
     RecordOutage(RecordOutage),
     /// See [`SetHealth`].
     SetHealth(SetHealth),
+    /// See [`SetBans`].
+    SetBans(SetBans),
     /// See [`NoteWrites`].
     NoteWrites(NoteWrites),
     /// See [`SubmitTasks`].
@@ -393,6 +397,7 @@ impl Operation {
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
             Self::SetHealth(op) => op,
+            Self::SetBans(op) => op,
             Self::NoteWrites(op) => op,
             Self::SubmitTasks(op) => op,
             Self::StartAttempt(op) => op,

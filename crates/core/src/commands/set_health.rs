@@ -17,7 +17,7 @@ use crate::{
 pub struct SetHealth {
     /// The node.
     pub node: NodeId,
-    /// The new health.
+    /// The new health. The node keeps its bans, because another task of the leader sets those.
     pub health: Health,
 }
 
@@ -42,7 +42,7 @@ impl Apply for SetHealth {
         for event in events(&node.health, &self.health) {
             state.record_event(context.now(), Some(self.node), None, event);
         }
-        node.health = self.health.clone();
+        node.health = Health { bans: node.health.bans, ..self.health.clone() };
         node.revision = context.revision;
         state.put_node(node);
         Ok(Outcome::Done(context.revision))

@@ -51,6 +51,7 @@ impl Apply for SetSchedulable {
         node.schedulable = self.schedulable;
         if self.schedulable == Schedulable::Open {
             node.health.end_probation(now.at);
+            node.health.bans.clear();
         }
         node.drain = self.drain.filter(|_| draining);
         node.revision = revision;

@@ -61,6 +61,8 @@ pub(crate) struct Index {
     pub(crate) unfit: NodeSet,
     /// Open nodes that are short of disk, sick or on probation. Only plans read this set.
     pub(crate) avoided: NodeSet,
+    /// Open nodes that fail some agents. Only plans read this set.
+    pub(crate) restricted: NodeSet,
     /// Open nodes by runtime and by the versions that they reported.
     runtimes: BTreeMap<RuntimeName, BTreeMap<String, NodeSet>>,
     /// Load and free resources of the open nodes, in blocks of 64.
@@ -232,6 +234,9 @@ impl Index {
             if report.is_short_of_disk() || !is_trusted(node) {
                 self.avoided.insert(position);
             }
+            if node.health.has_restrictions() {
+                self.restricted.insert(position);
+            }
             if !report.unfit.is_empty() {
                 self.unfit.insert(position);
             }
@@ -249,6 +254,7 @@ impl Index {
         self.open.remove(position);
         self.unfit.remove(position);
         self.avoided.remove(position);
+        self.restricted.remove(position);
         for (name, version) in report.all_runtimes() {
             let Some(versions) = self.runtimes.get_mut(name) else { continue };
             if let Some(having) = versions.get_mut(version) {
@@ -329,6 +335,7 @@ impl Index {
         self.distribution.forget(position);
         self.unfit.forget(position);
         self.avoided.forget(position);
+        self.restricted.forget(position);
         self.open.forget(position);
         let versions = self.runtimes.values_mut().flat_map(BTreeMap::values_mut);
         versions.for_each(|having| having.forget(position));

@@ -2,7 +2,9 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::Timestamp;
+use fleet_types::{FleetName, RuntimeName, Timestamp};
+
+use super::AgentSpec;
 
 /// Kind of a fault of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +32,11 @@ impl ConditionKind {
         self != Self::DiskSlow
     }
 
+    /// Returns whether the fault hurts all agents, and not only the users of a provider or a runtime.
+    pub fn hurts_all(self) -> bool {
+        self.is_sickness() && !matches!(self, Self::ProviderUnreachable | Self::RuntimeMissing)
+    }
+
     /// Returns whether orders cannot reach the node, and copies cannot leave it.
     pub fn cuts_off(self) -> bool {
         matches!(self, Self::Unreachable | Self::PacketsLost)
@@ -47,6 +54,34 @@ pub struct Condition {
     pub subjects: Vec<String>,
     /// Time at which the leader recorded the fault.
     pub since: Timestamp,
+}
+
+/// Agents that run the same software, so that a node probably fails all of them or none.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AgentKind {
+    /// Their runtime.
+    pub runtime: RuntimeName,
+    /// Their fleet, if they bring their own command.
+    pub fleet: Option<FleetName>,
+}
+
+impl AgentKind {
+    /// Returns the kind of an agent.
+    pub fn of(fleet: &FleetName, spec: &AgentSpec) -> Self {
+        Self {
+            runtime: spec.runtime.clone(),
+            fleet: (!spec.command.is_empty()).then(|| fleet.clone()),
+        }
+    }
+}
+
+/// Makes a node the last choice for a kind, because such an agent failed there and served elsewhere.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ban {
+    /// The agents.
+    pub kind: AgentKind,
+    /// Time at which the leader lifts the ban.
+    pub until: Timestamp,
 }
 
 /// Stage of a node between two failures.
@@ -92,6 +127,8 @@ pub struct Health {
     pub standing: Standing,
     /// Time since which the node's copies are out of reach, because it is fenced or cut off.
     pub absent_since: Option<Timestamp>,
+    /// The kinds of agents that fail on the node.
+    pub bans: Vec<Ban>,
 }
 
 impl Health {

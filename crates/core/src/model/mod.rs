@@ -55,7 +55,7 @@ pub(crate) use event::EventGroup;
 pub use event::{Cause, Event, EventKind, Outage, RoleCause};
 pub use fleet::{Fleet, Wants};
 pub use grant::{Grant, GrantRole, Right};
-pub use health::{Condition, ConditionKind, Health, Phase, Standing};
+pub use health::{AgentKind, Ban, Condition, ConditionKind, Health, Phase, Standing};
 pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes};
 pub use models::{ModelApi, ModelRoute, Models, Provider};
 pub use node::{

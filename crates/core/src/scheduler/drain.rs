@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{Timestamp, limits::EVICTIONS_MAX};
+use fleet_types::{NodeId, Timestamp, limits::EVICTIONS_MAX};
 
 use crate::{
     commands::EvictAgents,
@@ -21,6 +21,16 @@ use crate::{
 
 /// Returns the evictions that are due now, for each drained node.
 pub fn drains(state: &State, now: Timestamp, arriving: &Arriving) -> Vec<EvictAgents> {
+    drains_avoiding(state, now, arriving, &|_| Vec::new())
+}
+
+/// Like [`drains`]. `doubtful` returns the nodes that an agent's HOME may not reach.
+pub fn drains_avoiding(
+    state: &State,
+    now: Timestamp,
+    arriving: &Arriving,
+    doubtful: &dyn Fn(&Agent) -> Vec<NodeId>,
+) -> Vec<EvictAgents> {
     // Skip nodes that are down: no host is there to confirm that an agent has stopped.
     let draining = state.nodes().values().filter(|node| {
         node.schedulable == Schedulable::Draining && node.status == NodeStatus::Active
@@ -32,12 +42,18 @@ pub fn drains(state: &State, now: Timestamp, arriving: &Arriving) -> Vec<EvictAg
     let mut planner = Planner::beside_moves(state);
     let evictions = draining.into_iter().map(|node| {
         let arriving = arriving.get(&node.id).copied().unwrap_or(0);
-        drain(&mut planner, node, now, arriving)
+        drain(&mut planner, node, now, arriving, doubtful)
     });
     evictions.filter(|evict| !evict.agents.is_empty()).collect()
 }
 
-fn drain(planner: &mut Planner<'_>, node: &Node, now: Timestamp, arriving: usize) -> EvictAgents {
+fn drain(
+    planner: &mut Planner<'_>,
+    node: &Node,
+    now: Timestamp,
+    arriving: usize,
+    doubtful: &dyn Fn(&Agent) -> Vec<NodeId>,
+) -> EvictAgents {
     let state = planner.state();
     let pace = node.drain.unwrap_or_default();
     let agents = state.placed_on(node.id).filter_map(|id| state.agent(id));
@@ -54,7 +70,7 @@ fn drain(planner: &mut Planner<'_>, node: &Node, now: Timestamp, arriving: usize
     let most = if pace.moves_max == 0 { usize::MAX } else { pace.moves_max as usize };
     let free = most.saturating_sub(going.len() + arriving).min(EVICTIONS_MAX);
     let agents = by_priority(staying.into_iter())
-        .filter_map(|agent| Some((agent, planner.choose_apart(&agent.id, &agent.spec)?)))
+        .filter_map(|agent| Some((agent, planner.choose_avoiding(agent, &[], &doubtful(agent))?)))
         .take(free)
         .map(|(agent, to)| eviction(agent, Some(to)))
         .collect();

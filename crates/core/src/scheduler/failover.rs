@@ -91,7 +91,7 @@ pub(crate) fn continue_with<'a>(
                 continue;
             }
         };
-        let near = sources.iter().find(|source| planner.take_if_suits(source.node, fleet, spec));
+        let near = sources.iter().find(|source| planner.take_if_serves(source.node, fleet, spec));
         let next = near.map(|near| near.node).or_else(|| planner.choose(fleet, spec));
         let Some(next) = next else { continue };
         moves.push((id.clone(), next));

@@ -31,7 +31,10 @@ use crate::{
         groups::Groups,
         rebalance::{Move, is_leaving, may_receive},
     },
-    state::{State, placing::is_too_close},
+    state::{
+        State,
+        placing::{is_restricted, is_too_close},
+    },
 };
 
 /// Largest number of new keepers that one plan checks.
@@ -155,6 +158,7 @@ impl Plan<'_> {
         let node = &self.state.nodes()[&keeper];
         let lacks_label = agent.spec.wants.spread_by.iter().any(|key| node.label(key).is_none());
         let fit = if !constraints::matches(node, (&*agent.spec).into())
+            || is_restricted(self.state, keeper, &agent.id.fleet, &agent.spec)
             || is_too_close(self.state, keeper, &agent.id.fleet, &agent.spec)
         {
             Fit::Ineligible

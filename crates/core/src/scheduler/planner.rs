@@ -11,7 +11,7 @@
 //! the least loaded node, or for a small agent the node with the fewest small agents for its size.
 //! If the agent is spread by a label, the values with the fewest agents of its fleet come first. A
 //! node that is short of disk, sick or on probation, or that has its share of the agent's group,
-//! gets the agent only if no other node is eligible.
+//! gets the agent only if no other node is eligible. So does a node that is known to fail the agent.
 //!
 //! Example: three nodes have 10 GiB each, and their agents request 5, 2 and 0 GiB. A new agent with
 //! 4 GiB goes to the third node. The next one goes to the second, which now has the lowest load.
@@ -43,7 +43,7 @@ use crate::{
     index::{EMPTY, Levels, LoadBlock, NodeSet, WORD, load_blocks},
     model::{Agent, AgentSpec, Wants, accepts_agents},
     scheduler::groups::{Members, stem},
-    state::State,
+    state::{State, placing::is_restricted},
 };
 
 /// Chooses nodes for several agents, and counts its own choices as taken.
@@ -188,8 +188,9 @@ impl<'a> Planner<'a> {
         self.keep_for_moves();
         let like_last = self.last.take().filter(|kind| kind.is_of(spec));
         let kind = like_last.unwrap_or_else(|| self.kind(spec));
-        let position =
-            self.first_preferred(&kind, fleet).or_else(|| self.first(&kind, &kind.nodes, fleet));
+        let position = self
+            .first_preferred(&kind, fleet, spec)
+            .or_else(|| self.first(&kind, &kind.nodes, fleet));
         self.last = Some(kind);
         let position = position?;
         if self.share < usize::MAX {
@@ -223,6 +224,39 @@ impl<'a> Planner<'a> {
         }
         self.groups.insert(key, members);
         chosen
+    }
+
+    /// Like [`Planner::choose_apart`], but never chooses one of the `barred` nodes. Chooses one of the
+    /// `doubtful` nodes only if no other node is eligible, and then as late in that list as possible.
+    pub fn choose_avoiding(
+        &mut self,
+        agent: &Agent,
+        barred: &[NodeId],
+        doubtful: &[NodeId],
+    ) -> Option<NodeId> {
+        if barred.is_empty() && doubtful.is_empty() {
+            return self.choose_apart(&agent.id, &agent.spec);
+        }
+        let chosen = (0..=doubtful.len()).rev().find_map(|count| {
+            let mut kind = self.kind(&agent.spec);
+            let left_out = barred.iter().chain(&doubtful[..count]);
+            kind.nodes
+                .subtract(&left_out.filter_map(|id| self.state.index().position_of(*id)).collect());
+            self.last = Some(kind);
+            self.choose_apart(&agent.id, &agent.spec)
+        });
+        self.last = None;
+        chosen
+    }
+
+    /// Like [`Planner::take_if_suits`], but not for a node that is known to fail the agent.
+    pub(crate) fn take_if_serves(
+        &mut self,
+        id: NodeId,
+        fleet: &FleetName,
+        spec: &AgentSpec,
+    ) -> bool {
+        !is_restricted(self.state, id, fleet, spec) && self.take_if_suits(id, fleet, spec)
     }
 
     /// Returns nodes for new agents of a fleet, in the order of the agents.
@@ -335,12 +369,26 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Like [`Planner::first`] without the avoided nodes; none if no node is avoided.
-    fn first_preferred(&mut self, kind: &Kind, fleet: &FleetName) -> Option<usize> {
-        let avoided: &NodeSet = Some(&self.state.index().avoided).filter(|it| !it.is_empty())?;
-        let mut among: NodeSet = kind.nodes.clone();
-        among.subtract(avoided);
-        self.first(kind, &among, fleet)
+    /// Like [`Planner::first`] without the nodes that fail the agent, and if possible without the
+    /// avoided nodes. Returns none if there are no such nodes.
+    fn first_preferred(
+        &mut self,
+        kind: &Kind,
+        fleet: &FleetName,
+        spec: &AgentSpec,
+    ) -> Option<usize> {
+        let index = self.state.index();
+        if index.avoided.is_empty() && index.restricted.is_empty() {
+            return None;
+        }
+        let failing = index
+            .nodes_of(index.restricted.clone())
+            .filter(|id| is_restricted(self.state, *id, fleet, spec));
+        let mut serving: NodeSet = kind.nodes.clone();
+        serving.subtract(&failing.filter_map(|id| index.position_of(id)).collect());
+        let mut trusted: NodeSet = serving.clone();
+        trusted.subtract(&index.avoided);
+        self.first(kind, &trusted, fleet).or_else(|| self.first(kind, &serving, fleet))
     }
 
     /// Returns the position of the best node in `among` for an agent of this kind and fleet.

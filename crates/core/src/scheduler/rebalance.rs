@@ -45,7 +45,7 @@ use crate::{
     constraints,
     model::{Agent, Cause, Desired, Lifecycle, Node, Placement, accepts_agents, is_trusted},
     scheduler::{by_priority, groups::Groups, spread::Fleets},
-    state::State,
+    state::{State, placing::is_restricted},
 };
 
 /// Smallest difference between two loads that is worth a move, in percent of the mean load.
@@ -403,7 +403,8 @@ impl<'a> Rebalance<'a> {
         let excess = |node| self.groups.excess(agent, node, self.total_size);
         node.is_some_and(|node| {
             may_receive(node) && constraints::matches(node, (&*agent.spec).into())
-        }) && !self.progress.skipped.contains(&agent.id)
+        }) && !is_restricted(self.state, to, &agent.id.fleet, &agent.spec)
+            && !self.progress.skipped.contains(&agent.id)
             && (self.step == Step::Spread || excess(to) < 0 || excess(from) > 0)
             && self.rooms.get(&to).is_some_and(|room| room.lacks(&agent.spec).is_none())
             && self.fleets.allow(agent, from, to)

@@ -29,6 +29,26 @@ pub(crate) fn is_too_close(
     spec.wants.distinct_nodes && state.index().is_close(fleet, node)
 }
 
+/// Returns whether a node is known to fail an agent, and healing is on.
+pub(crate) fn is_restricted(
+    state: &State,
+    node: NodeId,
+    fleet: &FleetName,
+    spec: &AgentSpec,
+) -> bool {
+    let index = state.index();
+    let fails = || {
+        Some(crate::restrictions::restricts(
+            state.nodes().get(&node)?,
+            state.fleets().get(fleet)?,
+            spec,
+        ))
+    };
+    index.position_of(node).is_some_and(|it| index.restricted.contains(it))
+        && state.cluster().is_some_and(|it| it.moves.heals)
+        && fails() == Some(true)
+}
+
 /// Returns why an open node cannot take an agent now, or none if it can.
 pub(crate) fn obstacle(
     state: &State,

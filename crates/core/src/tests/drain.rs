@@ -355,7 +355,12 @@ fn a_node_that_shuts_down_hands_over_to_keepers_and_opens_when_it_registers() {
         create(&mut state, index, fleet(0), &name, Some(nodes[0]), spec, Admission::Unchecked)
             .unwrap();
     }
-    let agents = scheduler::shutdown::hand_over(&state, nodes[0], |_| Some(nodes[2]));
+    let agents = scheduler::shutdown::hand_over(
+        &state,
+        nodes[0],
+        &scheduler::shutdown::Ways { keeper: &|_| Some(nodes[2]), ..Default::default() },
+    )
+    .0;
     let moves: Vec<_> = agents.iter().map(|it| (it.agent.agent.as_str(), it.to)).collect();
     assert_eq!(moves, [("strict", Some(nodes[2])), ("sticky", Some(nodes[2]))]);
 
@@ -364,7 +369,7 @@ fn a_node_that_shuts_down_hands_over_to_keepers_and_opens_when_it_registers() {
     apply(&mut state, 9_000, &command(Operation::ShutDownNode(shutdown))).unwrap();
     assert!(!accepts_agents(&state.nodes()[&nodes[0]]));
     assert_eq!(state.on_the_move().count(), 2);
-    assert_eq!(scheduler::shutdown::hand_over(&state, nodes[0], |_| None), []);
+    assert_eq!(scheduler::shutdown::hand_over(&state, nodes[0], &Default::default()).0, []);
 
     let node = &state.nodes()[&nodes[0]];
     let (storage, report) = (node.storage.clone(), node.report.clone().unwrap());

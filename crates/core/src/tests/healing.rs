@@ -129,6 +129,7 @@ impl World {
         let known =
             self.state.agents().values().map(|it| (it.id.clone(), vec![copy(it)])).collect();
         let facts = Facts {
+            doubtful: &|_| Vec::new(),
             signs: &self.signs,
             homes: &Homes { known, is_complete: true, ..Homes::default() },
             is_minority: self.is_minority,

@@ -555,7 +555,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         }
         Step::ShutDown { agent: n } => {
             let node = state.agent(&agent(n)?)?.placement.as_ref()?.node;
-            let agents = scheduler::shutdown::hand_over(state, node, |_| None);
+            let agents = scheduler::shutdown::hand_over(state, node, &Default::default()).0;
             let epoch = state.nodes()[&node].epoch;
             Operation::ShutDownNode(commands::ShutDownNode { node, epoch, agents })
         }

@@ -1757,6 +1757,9 @@ pub struct Health {
     /// Time since which the node is fenced or cut off, in milliseconds since 1970.
     #[prost(uint64, optional, tag = "7")]
     pub absent_since_ms: ::core::option::Option<u64>,
+    /// The kinds of agents that fail on the node. Since rules 12.
+    #[prost(message, repeated, tag = "8")]
+    pub bans: ::prost::alloc::vec::Vec<Ban>,
 }
 impl ::prost::Name for Health {
     const NAME: &'static str = "Health";
@@ -4277,6 +4280,29 @@ impl ::prost::Name for Writes {
         "/fleet.internal.storage.v1.Writes".into()
     }
 }
+/// Makes a node the last choice for a kind of agents.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ban {
+    /// Their runtime.
+    #[prost(string, tag = "1")]
+    pub runtime: ::prost::alloc::string::String,
+    /// Their fleet, if they bring their own command.
+    #[prost(string, optional, tag = "2")]
+    pub fleet: ::core::option::Option<::prost::alloc::string::String>,
+    /// Time at which the leader lifts the ban.
+    #[prost(uint64, tag = "3")]
+    pub until_ms: u64,
+}
+impl ::prost::Name for Ban {
+    const NAME: &'static str = "Ban";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Ban".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Ban".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -4320,7 +4346,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4506,6 +4532,9 @@ pub mod command {
         /// Replaces the health of a node.
         #[prost(message, tag = "214")]
         SetHealth(super::SetHealth),
+        /// Since rules 12.
+        #[prost(message, tag = "1201")]
+        SetBans(super::SetBans),
         /// Since rules 12.
         #[prost(message, tag = "1200")]
         NoteWrites(super::NoteWrites),
@@ -6229,5 +6258,25 @@ impl ::prost::Name for NoteWrites {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.NoteWrites".into()
+    }
+}
+/// Replaces the bans of a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetBans {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// All its bans.
+    #[prost(message, repeated, tag = "2")]
+    pub bans: ::prost::alloc::vec::Vec<Ban>,
+}
+impl ::prost::Name for SetBans {
+    const NAME: &'static str = "SetBans";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetBans".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetBans".into()
     }
 }

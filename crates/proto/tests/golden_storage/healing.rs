@@ -29,6 +29,7 @@ fn health(phase: Phase, standing: Standing) -> Health {
         probation_ms: 120_000,
         standing,
         absent_since: Some(Timestamp(10)),
+        bans: Vec::new(),
     }
 }
 

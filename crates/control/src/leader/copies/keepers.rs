@@ -1,6 +1,6 @@
 //! Chooses the nodes that keep copies of HOMEs.
 //!
-//! A keeper stays until it lacks room, falls sick, or balance moves the copy. A new keeper must
+//! A keeper stays until it lacks room, lags, falls sick, or balance moves the copy. A new keeper must
 //! have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal the
 //! agent's node measures the HOME.
 
@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
-    model::Standing,
     scheduler::{failover::new_keepers, keepers},
 };
 use fleet_home::permission::{self, Permission};
@@ -20,7 +19,10 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, room::Rooms};
+use super::{
+    Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, room::Rooms,
+    setbacks::Objection,
+};
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
@@ -96,6 +98,10 @@ impl<'a> Choice<'a, '_> {
         })
     }
 
+    fn objection(&self, node: NodeId, agent: &Agent, source: NodeId) -> Option<Objection> {
+        self.known.setbacks.objection(self.state, &agent.id, source, node)
+    }
+
     /// Returns whether a node has a complete copy of an agent's HOME.
     fn has_copy(&self, node: NodeId, agent: &Agent) -> bool {
         let is_copy = |it: &HomeReport| it.is_copy && it.uid == agent.uid && it.generation > 0;
@@ -135,10 +141,10 @@ impl<'a> Choice<'a, '_> {
             && self.known.rooms.available(node).is_none_or(|it| needed < it)
     }
 
-    /// Orders a copy for an agent without a keeper, or whose `present` keeper lacks room or is sick.
+    /// Orders a copy for an agent without a keeper, or whose `present` keeper is a poor one.
     ///
     /// The `preferred` node comes first, and then the node with the fewest copies for its size. A
-    /// sick node gets a copy only if the agent would have none otherwise.
+    /// node with an objection gets a copy only if all other nodes are worse.
     fn replace(
         &mut self,
         agent: &Agent,
@@ -158,11 +164,12 @@ impl<'a> Choice<'a, '_> {
         let nodes = || self.state.nodes().keys().copied();
         let rank = |node: &NodeId| {
             let copies = self.orders.get(node).map_or(0, Vec::len);
-            let is_sick = is_sick(self.state, *node);
-            (is_sick, present != Some(*node), keepers::rank(self.state, *node, copies))
+            let objection = self.objection(*node, agent, source);
+            (objection, present != Some(*node), keepers::rank(self.state, *node, copies))
         };
         let emptiest = || nodes().filter(suits).min_by_key(rank);
-        let preferred = preferred.filter(|node| suits(node) && !is_sick(self.state, *node));
+        let preferred =
+            preferred.filter(|node| suits(node) && self.objection(*node, agent, source).is_none());
         let next: Option<NodeId> = preferred.or_else(emptiest);
         // An old copy is better than none, and small changes may still fit.
         let staying: Option<NodeId> = present.filter(|it| self.has_copy(*it, agent));
@@ -192,7 +199,10 @@ impl<'a> Choice<'a, '_> {
             let chosen = self.known.succession.chosen.get(&agent.id);
             let others = || self.known.present_keepers(&agent.id).into_iter().find(suits);
             match chosen.copied().filter(suits).or_else(others) {
-                Some(keeper) if !self.lacks_room(keeper, agent) && !is_sick(state, keeper) => {
+                Some(keeper)
+                    if !self.lacks_room(keeper, agent)
+                        && self.objection(keeper, agent, source).is_none() =>
+                {
                     self.appoint(keeper, agent, source);
                 }
                 None if self.known.is_new_and_empty(agent, now) => empty.push((agent, source)),
@@ -227,6 +237,7 @@ impl<'a> Choice<'a, '_> {
             let source = source(state, agent).filter(|source| {
                 !state.nodes()[source].health.is_sick()
                     && self.known.succession.is_settled(&agent.id)
+                    && self.objection(to, agent, *source).is_none()
                     && self.known.succession.chosen.get(&agent.id) == present.get(&agent.id)
                     && self.has_copy(present[&agent.id], agent)
                     && self.fits(to, agent, self.size(agent, *source))
@@ -257,11 +268,6 @@ impl<'a> Choice<'a, '_> {
         };
         previous.into_iter().filter_map(order).collect()
     }
-}
-
-/// Returns whether a node is a poor place for copies, because it is sick or keeps failing.
-fn is_sick(state: &State, node: NodeId) -> bool {
-    state.nodes().get(&node).is_some_and(|node| node.health.standing != Standing::Trusted)
 }
 
 /// Returns whether the disk with a node's HOMEs is nearly full.
@@ -353,6 +359,7 @@ impl Inner {
             // Copies that are not reported yet may exist already.
             return false;
         }
+        self.note_setbacks(state);
         self.finish_successions(state);
         let mut choice = Choice {
             state,
@@ -401,6 +408,9 @@ impl Inner {
         called.extend(self.rooms.urgent_nodes(state));
         called.extend(self.name_keepers(state));
         called.iter().for_each(|node| self.calls.entry(*node).or_default().notify_one());
-        !is_waiting && called.is_empty() && self.rooms.measured.is_empty()
+        !is_waiting
+            && !self.setbacks.are_pending()
+            && called.is_empty()
+            && self.rooms.measured.is_empty()
     }
 }

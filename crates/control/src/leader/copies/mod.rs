@@ -10,7 +10,7 @@
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents, and `succession.rs` replaces a
-//! keeper without a gap.
+//! keeper without a gap. `setbacks.rs` finds the keepers that lag.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
 //! `losses.rs` awaits new reports after a loss, and `index.rs` finds the nodes of an agent.
 //! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
@@ -24,6 +24,7 @@ mod losses;
 mod on_demand;
 mod readers;
 mod room;
+mod setbacks;
 mod succession;
 mod wishes;
 
@@ -126,6 +127,7 @@ struct Inner {
     with_states: NodesByAgent,
     rooms: room::Rooms,
     burst: bursts::Burst,
+    setbacks: setbacks::Setbacks,
     succession: succession::Succession,
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
@@ -279,6 +281,9 @@ impl Copies {
         inner.with_files.update(node, last.as_ref().map_or(&none, |it| &it.homes), &reported.homes);
         inner.hosts.insert(node, reported);
         inner.note_rounds(node);
+        if inner.shows_lag(node) {
+            self.look_needed.notify_one();
+        }
         drop(inner);
         self.reports.send_modify(|count| *count += 1);
         if last.is_none_or(|it| it.is_outdated) {

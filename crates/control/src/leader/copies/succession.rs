@@ -106,6 +106,9 @@ impl Inner {
             let lacks_room =
                 self.rooms.has_refused(next, &id) || state.nodes().get(&next).is_some_and(is_full);
             if !is_up(state, next) || lacks_room || waited >= timeout {
+                if waited >= timeout {
+                    self.setbacks.add(&id, next);
+                }
                 self.succession.chosen.insert(id.clone(), previous.node);
                 self.succession.failed.insert(id, Instant::now());
             } else if fails || !is_current {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fleet_core::{Agent, HomeMode, scheduler::interruption::CatchUp};
+use fleet_core::{
+    Agent, HomeMode,
+    scheduler::{interruption::CatchUp, shutdown::Detour},
+};
 use fleet_home::SourceError;
 use fleet_types::{AgentId, Generation, NodeId};
 use tokio::time::Instant;
@@ -20,6 +23,11 @@ const BUSY_MAX: Duration = Duration::from_secs(10);
 const SHOWN_MAX: Duration = Duration::from_secs(3);
 /// Shortest time after the last request for which a move forces further rounds.
 const FORCING_MIN: Duration = Duration::from_secs(5);
+
+/// Longest wait and largest HOME for a handover to another node than the keeper, because the agent
+/// is down meanwhile.
+const DETOUR_MAX: Duration = Duration::from_secs(5);
+const DETOUR_BYTES_MAX: u64 = 256 << 20;
 
 /// The wish of a planned move for a current copy on the agent's next node.
 pub(super) struct Wish {
@@ -112,6 +120,11 @@ impl Copies {
             Wish::new(agent)
         });
         let is_met: bool = found.iter().any(|found| found.node == to && wish.is_met_by(found));
+        let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
+        let patience = if fails { FAILING_MAX } else { inner.time_for_copy(&agent.id) };
+        if !is_met && !wish.is_met && wish.first.elapsed() >= patience {
+            inner.setbacks.add(&agent.id, to);
+        }
         let pause: Duration = wish.last.elapsed();
         inner.wishes.insert(key, Wish { last: Instant::now(), pause, is_met, ..wish });
         is_met
@@ -149,6 +162,24 @@ impl Copies {
         let found = inner.of(&agent.id, agent.uid);
         let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
         waited < if fails { FAILING_MAX } else { COMING_MAX }
+    }
+
+    /// Says whether the HOME of an agent whose machine shuts down can reach another node than its
+    /// keeper, and asks that node for a copy.
+    pub fn detour(&self, agent: &Agent, to: NodeId) -> Detour {
+        if self.of(agent).iter().any(|it| it.report.bytes > DETOUR_BYTES_MAX) {
+            return Detour::Closed;
+        }
+        if self.is_ready(agent, to) {
+            return Detour::Open;
+        }
+        let key = |node: u64| (agent.id.clone(), NodeId(node));
+        let is_late = self
+            .inner()
+            .wishes
+            .range(key(0)..=key(u64::MAX))
+            .any(|(_, it)| it.first.elapsed() >= DETOUR_MAX);
+        if is_late { Detour::Closed } else { Detour::Opening }
     }
 
     /// Waits until an agent can move to a node, or until `limit` has passed. Returns whether the

@@ -17,7 +17,9 @@ use std::{
 
 use fleet_client::{connect_with_rare_pings, connect_with_small_packets};
 use fleet_core::{
-    Node, NodeAddress, NodeStatus, Role, State, rules::RULES_OF_SIGNS, scheduler::healing::Signs,
+    Node, NodeAddress, NodeStatus, Role, State,
+    rules::RULES_OF_SIGNS,
+    scheduler::healing::{Call, Signs},
 };
 use fleet_proto::host::machine_service_client::MachineServiceClient;
 use fleet_types::NodeId;
@@ -61,6 +63,11 @@ impl Probes {
         self.all().values().any(|probed| probed.signs.are_suspicious())
     }
 
+    /// Returns whether some node has failed to call another one.
+    pub(super) fn have_failed_calls(&self) -> bool {
+        self.all().values().flat_map(|it| it.signs.calls.values()).any(|call| *call != Call::Works)
+    }
+
     /// Returns the pause between two probes of a node, which is `usual` in a small cluster.
     fn pause(&self, usual: Duration) -> Duration {
         let factor = self.all().len().div_ceil(NODES_AT_FULL_RATE).max(1);
@@ -76,7 +83,9 @@ impl Links {
         observed: &Observed,
         leases: &Leases,
     ) -> BTreeMap<NodeId, Signs> {
-        let of_node = |node: NodeId| {
+        let findings = self.findings();
+        let of_node = |record: &Node| {
+            let node = record.id;
             let mut signs = observed.loads.disk_signs(node).unwrap_or_default();
             signs.failed_disk = leases.reports.failed_disk(node);
             // A daemon that is down or restarts takes no calls either, but is not sick.
@@ -85,10 +94,13 @@ impl Links {
             {
                 signs.calls.clone_from(&probed.signs.calls);
                 signs.providers.clone_from(&probed.signs.providers);
+                // With two nodes, nothing tells whose fault a broken link is.
+                signs.unordered =
+                    findings.why_unordered(record).filter(|_| state.nodes().len() > 2);
             }
             (node, signs)
         };
-        state.nodes().keys().copied().map(of_node).collect()
+        state.nodes().values().map(of_node).collect()
     }
 }
 

@@ -64,7 +64,7 @@ pub struct Pending {
 pub struct Diagnosis {
     /// Commands for the nodes whose health has changed.
     pub changes: Vec<SetHealth>,
-    /// True if fewer than half of the nodes are sick, or about to be.
+    /// True if fewer than half of the nodes have a fault that hurts all their agents.
     pub is_minority: bool,
 }
 
@@ -118,13 +118,16 @@ pub fn diagnose(
             let stored = node.health.condition(kind);
             let reading = examination.read(kind);
             let is_failing = match reading {
-                Reading::Fault(_) => kind.is_sickness(),
+                Reading::Fault(_) => kind.hurts_all(),
                 Reading::Unknown => stored.is_some() && kind.cuts_off(),
                 Reading::Clear => false,
             };
             failing.extend(is_failing.then_some(node.id));
             let next = match (reading, stored) {
                 (Reading::Fault(condition), None) => Some(condition),
+                (Reading::Fault(new), Some(old)) if new.subjects != old.subjects => {
+                    Some(Condition { since: old.since, ..new })
+                }
                 (Reading::Clear, Some(_)) => None,
                 _ => return stored.cloned(),
             };
@@ -190,8 +193,10 @@ fn next_health(node: &Node, conditions: Vec<Condition>, waits: Waits, now: Times
 
 fn standing(health: &Health, is_minority: bool) -> Standing {
     let serves_nobody = health.is_cut_off() || health.condition(ConditionKind::DiskFull).is_some();
+    let hurts_all = health.conditions.iter().any(|it| it.kind.hurts_all());
     match health.phase {
         Phase::Sick if serves_nobody && is_minority => Standing::Closed,
+        Phase::Sick if health.is_sick() && !hurts_all => Standing::Trusted,
         Phase::Sick | Phase::Probation => Standing::Avoided,
         Phase::Lost if health.failures >= FLAPPING_FAILURES => Standing::Avoided,
         Phase::Lost | Phase::Sound => Standing::Trusted,

@@ -12,7 +12,8 @@ use fleet_types::{NodeId, Timestamp};
 use super::{Call, Signs};
 use crate::{
     constraints::matches,
-    model::{Agent, Condition, ConditionKind, Desired, Fleet, Node, NodeStatus, Provider},
+    model::{Agent, Condition, ConditionKind, Desired, Node, NodeStatus},
+    restrictions::{has_route_to, uses_provider},
     state::State,
 };
 
@@ -21,8 +22,8 @@ const SLOW_SYNC_MS: u64 = 100;
 /// Time for which a missing runtime stays a condition without agents that need it there, in
 /// milliseconds. The condition has to end, because an operator may have removed the runtime.
 const MISSING_RUNTIME_SHOWN_MS: u64 = 3_600_000;
-/// Most subjects of a condition.
-const SUBJECTS_MAX: usize = 8;
+/// Most subjects of a condition. Nodes try as many providers.
+const SUBJECTS_MAX: usize = 64;
 /// Most characters of the detail of a condition.
 const DETAIL_CHARS_MAX: usize = 400;
 
@@ -37,12 +38,18 @@ pub(super) enum Reading {
 }
 
 impl Signs {
+    /// Returns whether orders or copies cannot reach the node.
+    pub fn is_cut_off(&self) -> bool {
+        failed_calls(self).is_some()
+    }
+
     /// Returns whether these signs could give a sound node a condition.
     pub fn are_suspicious(&self) -> bool {
-        let Self { calls, providers, full_disk, failed_disk, sync_ms } = self;
+        let Self { calls, unordered, providers, full_disk, failed_disk, sync_ms } = self;
         calls.values().any(|call| *call != Call::Works)
             || providers.values().any(Result::is_err)
             || full_disk.is_some()
+            || unordered.is_some()
             || failed_disk.is_some()
             || sync_ms.is_some_and(|ms| ms >= SLOW_SYNC_MS)
     }
@@ -59,33 +66,19 @@ pub(super) fn missing_runtime(node: &Node, agent: &Agent) -> Option<String> {
     }
 }
 
-fn is_at(provider: &Provider, url: &str) -> bool {
-    matches!(provider, Provider::Url(own) if own == url)
-}
-
-fn has_route_to(fleet: &Fleet, url: &str) -> bool {
-    fleet.models.routes.values().any(|route| is_at(&route.provider, url))
-}
-
-/// Returns whether an agent needs a provider. An agent that names no model may use every route of
-/// its fleet.
+/// Returns whether an agent needs a provider.
 pub(super) fn needs_provider(state: &State, agent: &Agent, url: &str) -> bool {
-    state.fleets().get(&agent.id.fleet).is_some_and(|fleet| {
-        let named = fleet.models.route_of(&agent.spec);
-        named.map_or_else(|| has_route_to(fleet, url), |route| is_at(&route.provider, url))
-    })
+    state.fleets().get(&agent.id.fleet).is_some_and(|fleet| uses_provider(fleet, &agent.spec, url))
 }
 
-/// Returns the providers that a node misses while at least half of the nodes reach them, each with
+/// Returns the providers that a node misses while another node reaches them, each with
 /// the node's error.
 pub(super) fn missed_providers(
     signs: &BTreeMap<NodeId, Signs>,
     node: NodeId,
 ) -> Vec<(&String, &String)> {
-    let is_reached_elsewhere = |url: &String| {
-        let checks = signs.values().filter_map(|other| other.providers.get(url));
-        2 * checks.clone().filter(|check| check.is_ok()).count() >= checks.count()
-    };
+    let is_reached_elsewhere =
+        |url: &String| signs.values().any(|other| other.providers.get(url) == Some(&Ok(())));
     let own = signs.get(&node).into_iter().flat_map(|own| &own.providers);
     own.filter_map(|(url, check)| Some((url, check.as_ref().err()?)))
         .filter(|(url, _)| is_reached_elsewhere(url))
@@ -93,7 +86,8 @@ pub(super) fn missed_providers(
 }
 
 /// Returns the fault of a node that most callers cannot call. One caller proves nothing, because
-/// the fault may be the caller's.
+/// the fault may be the caller's. Only the leader's calls count alone, because the best connected
+/// voter takes over before such a fault becomes a condition.
 pub(super) fn failed_calls(signs: &Signs) -> Option<(ConditionKind, &String)> {
     let failed = signs.calls.values().filter_map(|call| match call {
         Call::Works => None,
@@ -101,7 +95,8 @@ pub(super) fn failed_calls(signs: &Signs) -> Option<(ConditionKind, &String)> {
         Call::Stalls(why) => Some((ConditionKind::PacketsLost, why)),
     });
     let count = failed.clone().count();
-    failed.min().filter(|_| count >= 2 && 2 * count > signs.calls.len())
+    let unordered = signs.unordered.as_ref().map(|why| (ConditionKind::Unreachable, why));
+    failed.min().filter(|_| count >= 2 && 2 * count > signs.calls.len()).or(unordered)
 }
 
 /// The examination of one node.

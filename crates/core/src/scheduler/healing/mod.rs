@@ -10,7 +10,8 @@
 //!
 //! # Guarantees
 //! - No agent stops unless another node can start the agent with all acknowledged messages.
-//! - Nothing moves while half of the nodes or more are sick, or while all nodes miss a provider.
+//! - No node loses its lease while half of the nodes or more are sick.
+//! - Nothing moves for a provider that all nodes miss.
 //! - Pinned agents and the agents of held nodes stay.
 //! - A node that fails again waits twice as long before agents return.
 
@@ -21,4 +22,5 @@ mod signs;
 
 pub use conditions::{Diagnosis, Pending, Waits, diagnose};
 pub use plan::{Facts, Hindrance, Remedy, may_fence, plan, unfit_to_lead};
+pub(crate) use plan::{check_mobile, check_policy};
 pub use signs::{Call, Check, Signs};

@@ -50,6 +50,8 @@ pub struct Facts<'a> {
     pub lease_end: Timestamp,
     /// Returns whether an agent has a channel whose acknowledgements do not wait for the copy.
     pub acknowledges_directly: &'a dyn Fn(&Agent) -> bool,
+    /// Returns the nodes that an agent's HOME may not reach, the worst first.
+    pub doubtful: &'a dyn Fn(&Agent) -> Vec<NodeId>,
 }
 
 /// Reason why agents stay on a sick node.
@@ -91,7 +93,7 @@ pub struct Remedy {
 }
 
 /// Checks that no order of an operator keeps the agents on a node.
-fn check_policy(state: &State, node: &Node) -> Result<(), Hindrance> {
+pub(crate) fn check_policy(state: &State, node: &Node) -> Result<(), Hindrance> {
     let policy = state.cluster().map(|cluster| cluster.moves).unwrap_or_default();
     match () {
         () if !policy.heals => Err(Hindrance::SwitchedOff),
@@ -133,7 +135,7 @@ pub fn plan(state: &State, facts: &Facts<'_>) -> BTreeMap<NodeId, Remedy> {
             continue;
         }
         let remedy = check_policy(state, node).and_then(|()| match () {
-            () if !facts.is_minority => Err(Hindrance::NoMinority),
+            () if !facts.is_minority && node.health.is_cut_off() => Err(Hindrance::NoMinority),
             // One node at a time, because two fences would count on the same free room.
             () if remedies.values().any(|other| other.fences) => Ok(Remedy::default()),
             () if node.health.is_cut_off() => check_fence(state, facts, node, &affected)
@@ -177,7 +179,7 @@ fn would_serve(state: &State, facts: &Facts<'_>, node: NodeId, agent: &Agent) ->
 }
 
 /// Checks that an agent may leave its node, if agents up to the class `reach` may.
-fn check_mobile(agent: &Agent, reach: AgentClass) -> Result<(), Hindrance> {
+pub(crate) fn check_mobile(agent: &Agent, reach: AgentClass) -> Result<(), Hindrance> {
     if agent.spec.class > reach {
         return Err(Hindrance::Class(agent.id.clone(), agent.spec.class));
     }
@@ -206,15 +208,19 @@ fn evict(
             planner.take_if_suits(to, &agent.id.fleet, &agent.spec);
         }
     }
+    let suspects = facts.signs.iter().filter(|(_, signs)| signs.are_suspicious()).map(|(id, _)| id);
+    let suspects: Vec<NodeId> = suspects.chain(facts.silent).copied().collect();
     let mut choose = |agent: &Agent| {
         check_mobile(agent, AgentClass::Sticky)?;
         let fleet = &agent.id.fleet;
         let serves = |to: &NodeId| would_serve(state, facts, *to, agent);
         // The keeper comes first, because only the last changes have to follow the agent there.
         let keeper = newest_copy(facts, agent).map(|(keeper, _)| keeper).filter(serves);
+        let doubtful = (facts.doubtful)(agent);
+        let barred: Vec<NodeId> = suspects.iter().copied().filter(|to| !serves(to)).collect();
         keeper
-            .filter(|to| planner.take_if_suits(*to, fleet, &agent.spec))
-            .or_else(|| planner.choose(fleet, &agent.spec).filter(serves))
+            .filter(|to| !doubtful.contains(to) && planner.take_if_serves(*to, fleet, &agent.spec))
+            .or_else(|| planner.choose_avoiding(agent, &barred, &doubtful))
             .ok_or_else(|| Hindrance::NoRoom(agent.id.clone()))
     };
     let mut remedy = Remedy::default();

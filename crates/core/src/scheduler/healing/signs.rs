@@ -15,6 +15,8 @@ pub type Check = Result<(), String>;
 pub struct Signs {
     /// Results of the other nodes' calls to the API port and the peer port of this node, by caller.
     pub calls: BTreeMap<NodeId, Call>,
+    /// Reason why the leader's orders do not reach the node, whoever else reaches it.
+    pub unordered: Option<String>,
     /// Results of the daemon's own connections to model providers, by the URL of the route.
     pub providers: BTreeMap<String, Check>,
     /// Description of a disk of HOMEs that files of other programs have filled.

@@ -1,13 +1,13 @@
 //! Conversions of the health of nodes to and from its stored form.
 
 use fleet_core::{
-    commands::SetHealth,
-    model::{Condition, Health},
+    commands::{SetBans, SetHealth},
+    model::{AgentKind, Ban, Condition, Health},
 };
 use fleet_types::{NodeId, Timestamp};
 
 use super::{
-    Result, get_condition_kind, get_phase, get_standing, put_condition_kind, put_phase,
+    Result, get_condition_kind, get_phase, get_standing, parse, put_condition_kind, put_phase,
     put_standing,
 };
 use crate::storage as wire;
@@ -35,6 +35,7 @@ pub(super) fn put(health: &Health) -> Option<wire::Health> {
         failures: health.failures,
         probation_ms: health.probation_ms,
         standing: put_standing(health.standing),
+        bans: health.bans.iter().map(put_ban).collect(),
         absent_since_ms: health.absent_since.map(|at| at.0),
     })
 }
@@ -48,6 +49,7 @@ pub(super) fn get(health: Option<wire::Health>) -> Result<Health> {
         failures: health.failures,
         probation_ms: health.probation_ms,
         standing: get_standing(health.standing)?,
+        bans: health.bans.into_iter().map(get_ban).collect::<Result<_>>()?,
         absent_since: health.absent_since_ms.map(Timestamp),
     })
 }
@@ -58,4 +60,31 @@ pub(super) fn put_command(set: &SetHealth) -> wire::SetHealth {
 
 pub(super) fn get_command(set: wire::SetHealth) -> Result<SetHealth> {
     Ok(SetHealth { node: NodeId(set.node), health: get(set.health)? })
+}
+
+fn put_ban(Ban { kind, until }: &Ban) -> wire::Ban {
+    wire::Ban {
+        runtime: kind.runtime.to_string(),
+        fleet: kind.fleet.as_ref().map(ToString::to_string),
+        until_ms: until.0,
+    }
+}
+
+fn get_ban(ban: wire::Ban) -> Result<Ban> {
+    let fleet = ban.fleet.map(|name| parse("fleet", &name)).transpose()?;
+    Ok(Ban {
+        kind: AgentKind { runtime: parse("runtime", &ban.runtime)?, fleet },
+        until: Timestamp(ban.until_ms),
+    })
+}
+
+pub(super) fn put_bans(set: &SetBans) -> wire::SetBans {
+    wire::SetBans { node: set.node.0, bans: set.bans.iter().map(put_ban).collect() }
+}
+
+pub(super) fn get_bans(set: wire::SetBans) -> Result<SetBans> {
+    Ok(SetBans {
+        node: NodeId(set.node),
+        bans: set.bans.into_iter().map(get_ban).collect::<Result<_>>()?,
+    })
 }

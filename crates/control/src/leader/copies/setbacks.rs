@@ -1,0 +1,185 @@
+//! Finds the nodes that do not keep up with the HOME of an agent, whatever the cause.
+//!
+//! Such a node becomes the last choice for that HOME, as a keeper and as the agent's next node. A
+//! blocked link counts at once, so that not every agent has to find the same fault.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use fleet_core::{Agent, State, model::Standing};
+use fleet_home::SourceError;
+use fleet_proto::host::HomeReport;
+use fleet_types::{AgentId, NodeId};
+use tokio::time::Instant;
+
+use super::{BEHIND_MS, Copies, Inner, keepers::source};
+
+/// Time for which a copy may fail, or come too late for acknowledgements. It exceeds the time until
+/// a fence, so that a dead node gives its keepers no setbacks.
+const FAILING_MAX: Duration = Duration::from_secs(12);
+/// Time for which a small copy may be old or incomplete without an error.
+pub(super) const SLOW_MAX: Duration = Duration::from_secs(45);
+/// Number of bytes for which a slow copy gets a further second.
+const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// Pause between two setbacks of slow keepers, because each new copy slows a busy network further.
+const SLOW_PAUSE: Duration = Duration::from_secs(3);
+/// Age up to which an uncopied acknowledgement, or a report, describes the present.
+const RECENT: Duration = Duration::from_secs(8);
+/// Length of a first setback. Each further one doubles it, up to 64 times.
+const SETBACK: Duration = Duration::from_secs(600);
+const DOUBLINGS_MAX: u32 = 6;
+
+/// The reason against a node as the place of a copy. A later reason is worse.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Objection {
+    /// The node is sick or on probation.
+    Distrusted,
+    /// The node has not kept up, or cannot be asked for a round.
+    Late,
+    /// The node gets no orders, or cannot fetch the HOME.
+    Unreachable,
+}
+
+#[derive(Default)]
+pub(super) struct Setbacks {
+    /// Pairs of a node, and another node whose API it cannot reach.
+    blocked: BTreeSet<(NodeId, NodeId)>,
+    /// Time since which each keeper has lagged.
+    lagging: BTreeMap<(AgentId, NodeId), Instant>,
+    /// The end of the latest setback, and the number of all setbacks.
+    ends: BTreeMap<AgentId, BTreeMap<NodeId, (Instant, u32)>>,
+    last_slow: Option<Instant>,
+}
+
+impl Setbacks {
+    fn has(&self, agent: &AgentId, node: NodeId) -> bool {
+        self.ends
+            .get(agent)
+            .and_then(|all| all.get(&node))
+            .is_some_and(|(end, _)| Instant::now() < *end)
+    }
+
+    pub(super) fn add(&mut self, agent: &AgentId, node: NodeId) {
+        if !self.has(agent, node) {
+            tracing::warn!(%agent, node.id = node.0, "a node does not keep up with a HOME");
+            let all = self.ends.entry(agent.clone()).or_default();
+            let count = all.get(&node).map_or(0, |(_, count)| *count).min(DOUBLINGS_MAX);
+            all.insert(node, (Instant::now() + SETBACK * (1 << count), count + 1));
+        }
+    }
+
+    /// Returns whether time alone can bring a setback.
+    pub(super) fn are_pending(&self) -> bool {
+        !self.lagging.is_empty()
+    }
+
+    pub(super) fn objection(
+        &self,
+        state: &State,
+        agent: &AgentId,
+        source: NodeId,
+        node: NodeId,
+    ) -> Option<Objection> {
+        let health = &state.nodes().get(&node)?.health;
+        if health.is_cut_off() || self.blocked.contains(&(node, source)) {
+            Some(Objection::Unreachable)
+        } else if self.has(agent, node) || self.blocked.contains(&(source, node)) {
+            Some(Objection::Late)
+        } else {
+            (health.standing != Standing::Trusted).then_some(Objection::Distrusted)
+        }
+    }
+}
+
+fn has_late_answers(report: &HomeReport) -> bool {
+    report.uncopied_answers.as_ref().is_some_and(|it| Duration::from_millis(it.age_ms) < RECENT)
+}
+
+impl Inner {
+    /// Returns whether the report of a node may show a keeper that lags.
+    pub(super) fn shows_lag(&self, node: NodeId) -> bool {
+        self.hosts.get(&node).into_iter().flat_map(|it| &it.homes).any(|(id, reports)| {
+            reports.iter().any(|it| {
+                has_late_answers(it) || it.age_ms > BEHIND_MS && self.is_ordered(node, id)
+            })
+        })
+    }
+
+    /// Returns the time that a copy of an agent's HOME may take.
+    pub(super) fn time_for_copy(&self, agent: &AgentId) -> Duration {
+        let bytes = self.of_name(agent).map(|it| it.report.bytes).max().unwrap_or(0);
+        SLOW_MAX + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+    }
+
+    /// Returns for how long a keeper may lag as it does now; none if it does not lag.
+    fn patience(&self, agent: &Agent, keeper: NodeId) -> Option<Duration> {
+        let home = self
+            .hosts
+            .get(&agent.placement.as_ref()?.node)
+            .filter(|it| it.at.elapsed() < RECENT)?;
+        let is_late = home.homes.get(&agent.id)?.iter().any(has_late_answers);
+        let host = self.hosts.get(&keeper);
+        let copy = host.and_then(|it| it.homes.get(&agent.id)?.iter().find(|it| it.is_copy));
+        let Some((host, copy)) = host.zip(copy) else { return Some(SLOW_MAX) };
+        let is_complete = copy.generation == agent.generation.0;
+        let is_old = u128::from(copy.age_ms) + host.at.elapsed().as_millis() > BEHIND_MS.into();
+        match copy.problem.as_str() {
+            "" if is_complete && is_late => Some(SLOW_MAX / 2),
+            "" => (is_old || !is_complete).then(|| self.time_for_copy(&agent.id)),
+            // A busy agent would outrun each keeper, and `room.rs` replaces a full one.
+            why if SourceError::ends_with_stop(why)
+                || self.rooms.has_refused(keeper, &agent.id) =>
+            {
+                None
+            }
+            _ => Some(FAILING_MAX),
+        }
+    }
+
+    /// Gives setbacks to the keepers that have lagged for too long.
+    pub(super) fn note_setbacks(&mut self, state: &State) {
+        let earlier = std::mem::take(&mut self.setbacks.lagging);
+        self.setbacks.ends.retain(|_, all| all.values().any(|(end, _)| end.elapsed() < SETBACK));
+        for (id, keeper) in &self.succession.chosen {
+            let agent = state.agent(id).filter(|_| !self.setbacks.has(id, *keeper));
+            let Some(patience) = agent.and_then(|it| self.patience(it, *keeper)) else { continue };
+            let key = (id.clone(), *keeper);
+            let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
+            let must_wait = patience > FAILING_MAX
+                && self.setbacks.last_slow.is_some_and(|at| at.elapsed() < SLOW_PAUSE);
+            if since.elapsed() < patience || must_wait {
+                self.setbacks.lagging.insert(key, since);
+            } else {
+                self.setbacks.add(id, *keeper);
+                self.setbacks.last_slow = Some(Instant::now());
+            }
+        }
+    }
+}
+
+impl Copies {
+    /// Stores the pairs of a node, and another node whose API it cannot reach.
+    pub(in crate::leader) fn note_blocked(&self, blocked: BTreeSet<(NodeId, NodeId)>) {
+        let setbacks = &mut self.inner().setbacks;
+        if setbacks.blocked != blocked {
+            setbacks.blocked = blocked;
+            self.keeper_needed.notify_one();
+        }
+    }
+
+    /// Returns the node from which the node of an agent still has to fetch the HOME.
+    pub fn awaited_source(&self, agent: &Agent) -> Option<NodeId> {
+        agent.placement.as_ref()?.home.filter(|_| !self.inner().has_arrived(agent))
+    }
+
+    /// Returns the nodes that an agent's HOME may not reach, the worst first.
+    pub fn doubtful_nodes(&self, state: &State, agent: &Agent) -> Vec<NodeId> {
+        let home = self.awaited_source(agent).or_else(|| source(state, agent));
+        let setbacks = &self.inner().setbacks;
+        let blocked = setbacks.blocked.iter().filter(|(_, to)| Some(*to) == home).map(|it| it.0);
+        let late = setbacks.ends.get(&agent.id).into_iter().flat_map(BTreeMap::keys).copied();
+        blocked.chain(late.filter(|node| setbacks.has(&agent.id, *node))).collect()
+    }
+}

@@ -1,0 +1,36 @@
+//! Stores which kinds of agents fail on a node.
+
+use alloc::vec::Vec;
+
+use fleet_types::NodeId;
+
+use crate::{
+    commands::{Apply, Context, Outcome},
+    model::Ban,
+    rejection::Rejection,
+    rules::RULES_OF_OUTCOMES,
+    state::State,
+};
+
+/// Replaces the bans of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetBans {
+    /// The node.
+    pub node: NodeId,
+    /// All its bans.
+    pub bans: Vec<Ban>,
+}
+
+impl Apply for SetBans {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_OUTCOMES
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let mut node = state.require_node(self.node)?.clone();
+        node.health.bans.clone_from(&self.bans);
+        node.revision = context.revision;
+        state.put_node(node);
+        Ok(Outcome::Done(context.revision))
+    }
+}
