@@ -48,9 +48,11 @@ fn parse(policy: &v1::MovePolicy, present: MovePolicy) -> Result<MovePolicy, Sta
         invalid_field("LOST_PERCENT_INVALID", field, &value, "use 1 to 100, or 0 for 50")
     })?;
     let heals = policy.heal.unwrap_or(present.heals);
+    let retries_parked = policy.retry_parked.unwrap_or(present.retries_parked);
     // A caller that names no share sends 0. Store the share that applies from now on.
-    let lost_percent_max = MovePolicy { rule, lost_percent_max, heals }.lost_percent();
-    Ok(MovePolicy { rule, lost_percent_max, heals })
+    let lost_percent_max =
+        MovePolicy { rule, lost_percent_max, heals, retries_parked }.lost_percent();
+    Ok(MovePolicy { rule, lost_percent_max, heals, retries_parked })
 }
 
 impl Api {

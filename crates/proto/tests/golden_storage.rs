@@ -326,6 +326,7 @@ fn records() -> Vec<core::Record> {
                 rule: core::MoveRule::Never,
                 lost_percent_max: 40,
                 heals: true,
+                retries_parked: false,
             },
             placement: placement_policy(),
             created: Timestamp(1),

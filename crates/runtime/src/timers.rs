@@ -88,6 +88,9 @@ pub struct Timers {
     /// Time without work after which an agent dozes, on the node of the agent.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub idle_after_ms: u64,
+    /// Pause before an agent that is parked for crashes is tried again.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub parked_retry_ms: u64,
     /// Time for which an agent waits for a lost node that has acknowledged writes without a copy.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub uncopied_wait_ms: u64,
@@ -116,6 +119,7 @@ impl Default for Timers {
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
             idle_after_ms: 120_000,
+            parked_retry_ms: 180_000,
             uncopied_wait_ms: 120_000,
         }
     }
@@ -148,6 +152,7 @@ impl Timers {
             notify_calm_ms,
             node_certificate_ms,
             idle_after_ms,
+            parked_retry_ms,
             uncopied_wait_ms,
         } = *self;
         let timers = [
@@ -171,6 +176,7 @@ impl Timers {
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
             ("idle_after_ms", idle_after_ms, 100..=*MILLISECONDS.end()),
+            ("parked_retry_ms", parked_retry_ms, 100..=*MILLISECONDS.end()),
             ("uncopied_wait_ms", uncopied_wait_ms, MILLISECONDS),
         ];
         match timers.into_iter().find(|(_, value, range)| !range.contains(value)) {

@@ -1,5 +1,6 @@
 //! The state machine of one agent: states, events and actions.
 
+mod parking;
 mod setup;
 
 use alloc::{collections::VecDeque, format, string::String, vec::Vec};
@@ -192,8 +193,8 @@ pub enum State {
     Emptying,
     /// The agent ended by itself and waits for the next start.
     BackingOff,
-    /// The agent is parked because it ended too often or a restart cannot help. Somebody has to
-    /// restart it.
+    /// The agent is parked because it ended too often or a restart cannot help. Only the
+    /// first kind is ever tried again.
     CrashLooping,
 }
 
@@ -214,6 +215,8 @@ pub struct Past {
     pub ready: bool,
     /// Reason why the agent is parked, if it is parked.
     pub parked: Option<String>,
+    /// True if crashes are that reason.
+    pub is_curable: bool,
 }
 
 /// Supervision state of one agent.
@@ -246,6 +249,11 @@ pub struct Life {
     /// The setup that the last launch has started, unless the setup has failed since.
     setup: Option<SetupRun>,
     message: String,
+    /// Pause before an agent that is parked for crashes is tried again.
+    retry_ms: Option<u64>,
+    /// The message of the parked agent, during such a try.
+    retried: Option<String>,
+    is_curable: bool,
 }
 
 impl Life {
@@ -270,6 +278,9 @@ impl Life {
             crashes_ms: VecDeque::new(),
             setup: None,
             message: String::new(),
+            retry_ms: None,
+            retried: None,
+            is_curable: false,
         }
     }
 
@@ -280,6 +291,7 @@ impl Life {
         life.crashes_ms = past.crashes_ms.into();
         (life.tries, life.repaired, life.repair) = (past.tries, past.repaired, past.repairing);
         life.was_ready = past.ready;
+        life.is_curable = past.is_curable;
         if let Some(why) = past.parked {
             (life.state, life.message) = (State::CrashLooping, why);
         }
@@ -297,7 +309,8 @@ impl Life {
             repaired: self.repaired && !due,
             repairing: self.state == State::Repairing,
             ready: matches!(self.state, State::Ready | State::Unready),
-            parked: parked.then(|| self.message.clone()),
+            parked: parked.then(|| self.message.clone()).or_else(|| self.retried.clone()),
+            is_curable: self.is_curable,
         }
     }
 
@@ -417,10 +430,12 @@ impl Life {
         let window = now_ms.saturating_sub(self.policy.crash_window_ms);
         self.crashes_ms.retain(|at| *at >= window);
         let crashes = u32::try_from(self.crashes_ms.len()).unwrap_or(u32::MAX);
+        let is_too_often = crashes >= self.policy.crashes_max || self.retried.is_some();
+        self.is_curable = cure == Cure::Restart && is_too_often;
         match cure {
             Cure::Repair if !self.repaired => Next::Repair,
             Cure::Repair | Cure::None => Next::Park,
-            Cure::Restart if crashes >= self.policy.crashes_max => Next::Park,
+            Cure::Restart if is_too_often => Next::Park,
             Cure::Restart => Next::BackOff,
         }
     }
@@ -432,6 +447,7 @@ impl Life {
     }
 
     fn forgive(&mut self) {
+        self.unpark();
         self.setup = None;
         self.forget_crashes();
         self.ended = false;
@@ -457,6 +473,9 @@ impl Life {
             Event::SetupLaunched(run) => self.on_setup_launched(run, now_ms, &mut actions),
             Event::SetupFailed { why } => self.on_setup_failed(&why, now_ms, &mut actions),
             Event::Adopted => {
+                if self.state == State::CrashLooping {
+                    self.unpark();
+                }
                 if matches!(self.state, State::Stopped | State::CrashLooping) {
                     self.begin(now_ms);
                     if self.was_ready && self.state == State::Starting {
@@ -492,6 +511,7 @@ impl Life {
     }
 
     fn on_unwant(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+        self.unpark();
         match self.state {
             State::Stopped => {}
             State::Waiting | State::BackingOff | State::CrashLooping => {
@@ -592,7 +612,9 @@ impl Life {
         self.message.clear();
         self.enter(State::Ready, now_ms);
         let is_held = self.tries > 0 || self.hindered > 0 || self.repaired;
-        if is_held || !self.crashes_ms.is_empty() {
+        if self.retried.is_some() {
+            self.deadline_ms = Some(now_ms + parking::PROOF_MS);
+        } else if is_held || !self.crashes_ms.is_empty() {
             self.deadline_ms = Some(now_ms + self.policy.healthy_after_ms);
         }
     }
@@ -664,6 +686,7 @@ impl Life {
     fn on_over_limit(&mut self, why: String, now_ms: u64, actions: &mut Vec<Action>) {
         if self.probed() || self.state == State::SettingUp {
             self.message = why;
+            self.is_curable = false;
             // Kill the agent without draining, because it would go on exceeding the limit while it
             // drains.
             self.empty(Next::Park, now_ms, actions);
@@ -730,11 +753,7 @@ impl Life {
                 self.hindered = (self.hindered + 1).min(NODE_TRIES_MAX + 1);
                 self.pause(self.policy.pause_ms(self.hindered - 1, jitter), now_ms, actions);
             }
-            Next::Park => {
-                self.enter(State::CrashLooping, now_ms);
-                self.message =
-                    format!("{}; parked: restart the agent once the cause is fixed", self.message);
-            }
+            Next::Park => self.park(now_ms),
         }
         self.next = Next::Start;
     }
@@ -756,6 +775,11 @@ impl Life {
             }
             State::SettingUp => self.on_setup_timeout(now_ms, actions),
             State::Repairing => self.stop(Next::Start, now_ms, actions),
+            State::CrashLooping => self.retry(now_ms, actions),
+            State::Ready if self.retried.is_some() => {
+                self.unpark();
+                self.become_ready(self.since_ms);
+            }
             // The agent has been ready for a whole healthy period.
             State::Ready => self.forget_crashes(),
             State::Stopping => self.empty(self.next, now_ms, actions),

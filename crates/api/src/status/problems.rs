@@ -556,9 +556,19 @@ fn agent_problem(
         let action = "end the other copy, then `fleet-cluster agent restart` this one";
         return Some(problem("AGENT_RUNS_TWICE", runs_twice(state, agent, &line), action));
     }
-    let fault = condition.findings.iter().find_map(|it| {
+    let mut fault = condition.findings.iter().find_map(|it| {
         of_fault(it.reason).map(|(reason, action)| of_finding(agent, it, reason, action))
     });
+    if let Some(fault) = &mut fault
+        && observed.report_on(agent, |it| it.is_curable) == Some(true)
+    {
+        fault.action += match state.retries_parked() {
+            true => "; the cluster also tries it again every few minutes",
+            false => {
+                "; with `fleet-cluster failover --retry-parked on`, the cluster tries it again"
+            }
+        };
+    }
     fault.or_else(|| unknown(state, observed, agent))
 }
 

@@ -48,6 +48,9 @@ pub struct Failover {
     /// Move agents away from nodes that are up but cannot serve them [default: unchanged]
     #[arg(long, value_name = "SETTING")]
     pub heal: Option<Healing>,
+    /// Try agents that are parked for crashes again, every few minutes [default: unchanged]
+    #[arg(long, value_name = "SETTING", value_parser = ["on", "off"])]
+    pub retry_parked: Option<String>,
 }
 
 fn text(policy: &MovePolicy) -> String {
@@ -56,9 +59,11 @@ fn text(policy: &MovePolicy) -> String {
         Rule::Automatic => format!("{rule}, up to {} % of the nodes lost", policy.lost_percent_max),
         _ => rule,
     };
+    let parked =
+        if policy.retry_parked == Some(false) { "; parked agents stay parked" } else { "" };
     match policy.heal {
-        Some(true) => format!("{rule}; healing is on"),
-        Some(false) => format!("{rule}; healing is off"),
+        Some(true) => format!("{rule}; healing is on{parked}"),
+        Some(false) => format!("{rule}; healing is off{parked}"),
         None => rule,
     }
 }
@@ -68,7 +73,7 @@ pub async fn run(global: &Global, command: Failover) -> Result<ExitCode> {
     let client = client(global)?;
     let status = cluster_status(&client).await?.status.unwrap_or_default();
     let policy = status.move_policy.unwrap_or_default();
-    if command.rule.is_none() && command.heal.is_none() {
+    if command.rule.is_none() && command.heal.is_none() && command.retry_parked.is_none() {
         let paused = if status.moves_paused { "\npaused now" } else { "" };
         print(global.output, "MovePolicy", &policy, |_| format!("{}{paused}", text(&policy)))?;
         return Ok(ExitCode::SUCCESS);
@@ -77,6 +82,11 @@ pub async fn run(global: &Global, command: Failover) -> Result<ExitCode> {
     anyhow::ensure!(
         heal.is_none() || policy.heal.is_some(),
         "the leader runs a release without healing; upgrade the voters before you use --heal"
+    );
+    let retry_parked = command.retry_parked.map(|setting| setting == "on");
+    anyhow::ensure!(
+        retry_parked.is_none() || policy.retry_parked.is_some(),
+        "the leader runs an earlier release; upgrade the voters before you use --retry-parked"
     );
     let rule = match command.rule {
         None => policy.rule(),
@@ -89,7 +99,7 @@ pub async fn run(global: &Global, command: Failover) -> Result<ExitCode> {
     };
     let lost_percent_max = command.lost_max.unwrap_or(policy.lost_percent_max);
     let request = SetMovePolicyRequest {
-        move_policy: Some(MovePolicy { rule: rule.into(), lost_percent_max, heal }),
+        move_policy: Some(MovePolicy { rule: rule.into(), lost_percent_max, heal, retry_parked }),
         request_id: request_id(),
     };
     let answer = call!(client, ClusterServiceClient::set_move_policy, request).await?;

@@ -51,7 +51,10 @@ impl Apply for InitCluster {
             id: self.cluster.clone(),
             profile: self.profile,
             next_uid: *uids.start(),
-            moves: MovePolicy::default(),
+            moves: MovePolicy {
+                retries_parked: context.rules >= crate::rules::RULES_OF_OUTCOMES,
+                ..MovePolicy::default()
+            },
             placement: PlacementPolicy::default(),
             created: at,
             backed_up: Timestamp(0),

@@ -4,7 +4,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::MovePolicy,
     rejection::Rejection,
-    rules::{RULES_OF_HEALING, needed_if},
+    rules::{RULES_OF_HEALING, RULES_OF_OUTCOMES, needed_if},
     state::State,
 };
 
@@ -18,6 +18,7 @@ pub struct SetMovePolicy {
 impl Apply for SetMovePolicy {
     fn min_rules(&self) -> u32 {
         needed_if(!self.policy.heals, RULES_OF_HEALING)
+            .max(needed_if(self.policy.retries_parked, RULES_OF_OUTCOMES))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -94,6 +94,8 @@ pub struct MovePolicy {
     pub lost_percent_max: u8,
     /// Says whether sick nodes lose their agents and the lead.
     pub heals: bool,
+    /// Says whether agents that are parked for crashes are tried again. New clusters begin with true.
+    pub retries_parked: bool,
 }
 
 impl MovePolicy {
@@ -119,6 +121,7 @@ impl Default for MovePolicy {
             rule: MoveRule::Automatic,
             lost_percent_max: Self::LOST_PERCENT_DEFAULT,
             heals: true,
+            retries_parked: false,
         }
     }
 }

@@ -125,6 +125,11 @@ pub fn why_pending(state: &State, fleet: &FleetName, spec: &AgentSpec) -> Pendin
 }
 
 impl State {
+    /// Returns whether agents that are parked for crashes are tried again.
+    pub fn retries_parked(&self) -> bool {
+        self.cluster().is_some_and(|it| it.moves.retries_parked)
+    }
+
     /// Stores a new agent and places it on `node`. If the node cannot take it, the agent waits with
     /// the reason.
     pub(crate) fn add_agent(&mut self, mut agent: Agent, node: Option<NodeId>, now: Moment) {

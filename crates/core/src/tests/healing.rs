@@ -94,7 +94,7 @@ impl World {
     }
 
     fn set_policy(&mut self, rule: MoveRule, lost_percent_max: u8, heals: bool) {
-        let policy = MovePolicy { rule, lost_percent_max, heals };
+        let policy = MovePolicy { rule, lost_percent_max, heals, retries_parked: true };
         self.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
     }
 

@@ -100,7 +100,7 @@ fn an_agent_that_a_call_names_twice_does_not_exist() {
 fn a_share_of_lost_nodes_that_nobody_named_does_not_switch_failover_off() {
     let (mut state, _) = with_nodes(3);
     let mut moves = |rule, lost_percent_max, lost| {
-        let policy = MovePolicy { rule, lost_percent_max, heals: true };
+        let policy = MovePolicy { rule, lost_percent_max, heals: true, retries_parked: false };
         let set = Operation::SetMovePolicy(SetMovePolicy { policy });
         apply(&mut state, 2_000, &command(set)).unwrap();
         is_failover_allowed(&state, lost)

@@ -369,6 +369,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 },
                 lost_percent_max: percent,
                 heals: true,
+                retries_parked: false,
             },
         }),
         Step::Hold { node: n, change } => {

@@ -476,6 +476,7 @@ impl Task {
     fn handle(&mut self, event: Event) {
         let was = (self.life.state(), self.life.message().to_owned());
         self.own_crashes += usize::from(self.is_own_crash(&event));
+        self.life.retry_after(self.assignment.parked_retry_ms, boot_ms());
         let actions = self.life.on(event, boot_ms(), rand::random());
         // A healthy run or a requested restart clears the history.
         self.own_crashes = self.own_crashes.min(self.life.past().crashes_ms.len());

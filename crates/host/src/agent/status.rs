@@ -19,9 +19,9 @@ use crate::{agent::Task, node::log_watch::last_words};
 const DRAINING_STEP_MS: u64 = 5_000;
 
 impl Task {
-    /// Sends the current state of the agent to all watchers.
-    pub(super) fn report(&self) {
-        let state = match self.life.state() {
+    fn reported_state(&self) -> Reported {
+        match self.life.state() {
+            _ if self.life.retried().is_some() => Reported::CrashLooping,
             State::Stopped => Reported::Stopped,
             State::Waiting | State::Launching | State::SettingUp => Reported::Provisioning,
             State::Starting | State::Repairing => Reported::Starting,
@@ -30,7 +30,12 @@ impl Task {
             State::Stopping | State::Emptying => Reported::Stopping,
             State::BackingOff => Reported::BackingOff,
             State::CrashLooping => Reported::CrashLooping,
-        };
+        }
+    }
+
+    /// Sends the current state of the agent to all watchers.
+    pub(super) fn report(&self) {
+        let state = self.reported_state();
         let mut message = self.life.message().to_owned();
         if let Some(ticket) = self.ticket_id.filter(|_| self.life.state() == State::Waiting) {
             message = self.node.start_queue.describe(ticket);
@@ -61,7 +66,8 @@ impl Task {
             agent: self.id.agent.to_string(),
             generation: self.assignment.generation,
             state: state.into(),
-            message,
+            message: self.life.retried().map_or(message, Into::into),
+            is_curable: self.life.is_curable(),
             pid: self.child.as_ref().filter(|_| !self.is_setup).map_or(0, Child::pid),
             starts: self.starts,
             double_run: self.double_run.clone(),

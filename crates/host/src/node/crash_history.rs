@@ -35,6 +35,8 @@ struct Stored {
     repairing: bool,
     ready: bool,
     parked: Option<String>,
+    #[serde(default)]
+    is_curable: bool,
     /// Number of starts of the agent when this was written.
     starts: u32,
     /// Definition that the running agent has, see `Assignment::definition`.
@@ -99,6 +101,7 @@ impl CrashHistories {
                 repairing: stored.repairing,
                 ready: stored.ready,
                 parked: stored.parked,
+                is_curable: stored.is_curable,
             };
             (past, stored.starts, stored.definition)
         });
@@ -139,6 +142,7 @@ impl CrashHistory {
             repairing: past.repairing,
             ready: past.ready,
             parked: past.parked,
+            is_curable: past.is_curable,
             starts,
             definition,
         };

@@ -234,6 +234,7 @@ pub fn move_policy(policy: core::MovePolicy) -> v1::MovePolicy {
         rule: rule.into(),
         lost_percent_max: policy.lost_percent().into(),
         heal: Some(policy.heals),
+        retry_parked: Some(policy.retries_parked),
     }
 }
 

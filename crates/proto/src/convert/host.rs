@@ -57,6 +57,7 @@ pub fn assignment(
         may_delegate: false,
         is_separated: false,
         swap_beside_limit: None,
+        parked_retry_ms: None,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

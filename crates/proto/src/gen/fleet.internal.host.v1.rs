@@ -1881,6 +1881,9 @@ pub struct Assignment {
     /// The cluster's setting of this name; absent if the leader is of release 0.4.0 or earlier.
     #[prost(bool, optional, tag = "720")]
     pub swap_beside_limit: ::core::option::Option<bool>,
+    /// Pause before the agent is tried again if it is parked for crashes; unset for never.
+    #[prost(uint64, optional, tag = "1200")]
+    pub parked_retry_ms: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -2348,6 +2351,9 @@ pub struct Observation {
     /// Absent unless the agent's messages keep failing.
     #[prost(message, optional, tag = "502")]
     pub failing: ::core::option::Option<FailingMessages>,
+    /// The agent is parked for crashes, and not for a final exit or a limit.
+    #[prost(bool, tag = "1200")]
+    pub is_curable: bool,
 }
 /// Nested message and enum types in `Observation`.
 pub mod observation {

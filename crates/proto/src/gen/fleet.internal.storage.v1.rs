@@ -1511,6 +1511,9 @@ pub struct MovePolicy {
     /// True if sick nodes keep their agents.
     #[prost(bool, tag = "3")]
     pub is_healing_off: bool,
+    /// Agents that are parked for crashes are tried again. Since rules 12.
+    #[prost(bool, tag = "4")]
+    pub retries_parked: bool,
 }
 impl ::prost::Name for MovePolicy {
     const NAME: &'static str = "MovePolicy";

@@ -20070,6 +20070,10 @@ pub struct MovePolicy {
     /// Healing is on by default. A request without this field leaves the setting as it is.
     #[prost(bool, optional, tag = "3")]
     pub heal: ::core::option::Option<bool>,
+    /// Whether agents that are parked for crashes are tried again every few minutes. It is true in a
+    /// new cluster, and false after an upgrade from 0.5.0. A request without the field keeps the value.
+    #[prost(bool, optional, tag = "4")]
+    pub retry_parked: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `MovePolicy`.
 pub mod move_policy {

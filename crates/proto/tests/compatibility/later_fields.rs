@@ -25,6 +25,7 @@ const HARMLESS: [&str; 4] = [
     // The server keeps the value if the field is absent.
     "fleet.v1.BackupCredentials.s3_ca",
     "fleet.v1.MovePolicy.heal",
+    "fleet.v1.MovePolicy.retry_parked",
     // Options of the call, which no secret stores.
     "fleet.v1.SetSecretRequest.at_once",
     "fleet.v1.SetSecretRequest.trial_seconds",

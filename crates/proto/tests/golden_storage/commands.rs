@@ -92,6 +92,7 @@ pub fn operations() -> Vec<Op> {
                 rule: core::MoveRule::Always,
                 lost_percent_max: 50,
                 heals: true,
+                retries_parked: false,
             },
         }),
         Op::SetSchedulable(core::SetSchedulable {

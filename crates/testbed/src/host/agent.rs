@@ -76,6 +76,7 @@ impl Supervisor {
             starts: self.starts,
             restarted: self.restarted.clone(),
             gone: state == State::Stopped,
+            is_curable: state == State::CrashLooping,
             has_not_arrived: self.host.awaits_home(&self.id, &order),
             ..Observation::default()
         };

@@ -61,7 +61,7 @@ pub(super) struct ChangeRouter {
     /// Changes when nodes may have been removed.
     removals: watch::Sender<()>,
     /// The settings of assignments, and whether certificates are ended.
-    settings: watch::Sender<([bool; 2], bool)>,
+    settings: watch::Sender<([bool; 3], bool)>,
 }
 
 /// Returns the voters, through which hosts reach the cluster.
@@ -71,8 +71,8 @@ pub(in crate::leader) fn members(state: &State) -> Vec<Member> {
 }
 
 /// Returns the settings of the cluster that assignments carry.
-pub(super) fn settings(state: &State) -> [bool; 2] {
-    [state.separates_fleets(), state.compatibility().swap_beside_limit]
+pub(super) fn settings(state: &State) -> [bool; 3] {
+    [state.separates_fleets(), state.compatibility().swap_beside_limit, state.retries_parked()]
 }
 
 /// Returns the node of every placed agent.
@@ -188,7 +188,7 @@ impl ChangeRouter {
     }
 
     /// Returns a receiver that changes with the settings of the cluster that all hosts get.
-    pub(super) fn settings(&self) -> watch::Receiver<([bool; 2], bool)> {
+    pub(super) fn settings(&self) -> watch::Receiver<([bool; 3], bool)> {
         self.settings.subscribe()
     }
 

@@ -85,7 +85,7 @@ pub(super) struct Session {
     /// Changes when nodes may have been removed.
     pub(super) removals: watch::Receiver<()>,
     /// Changes with the settings that all hosts get.
-    pub(super) settings: watch::Receiver<([bool; 2], bool)>,
+    pub(super) settings: watch::Receiver<([bool; 3], bool)>,
 }
 
 /// Number of messages that this process has made for hosts. Each message carries its number, so
@@ -387,6 +387,7 @@ impl Session {
             model_provider_url: provider.unwrap_or_default().to_owned(),
             may_delegate,
             is_separated: state.separates_fleets(),
+            parked_retry_ms: state.retries_parked().then_some(self.leader.timers.parked_retry_ms),
             swap_beside_limit: Some(state.compatibility().swap_beside_limit),
             ..assignment
         })

@@ -19,6 +19,7 @@ pub(super) fn put_move_policy(policy: core::MovePolicy) -> wire::MovePolicy {
         rule: put_rule(policy.rule),
         lost_percent_max,
         is_healing_off: !policy.heals,
+        retries_parked: policy.retries_parked,
     }
 }
 
@@ -29,6 +30,7 @@ pub(super) fn get_move_policy(policy: wire::MovePolicy) -> Result<core::MovePoli
         rule: get_rule(policy.rule)?,
         lost_percent_max,
         heals: !policy.is_healing_off,
+        retries_parked: policy.retries_parked,
     })
 }
 
