@@ -98,6 +98,7 @@ impl Api {
             .into_iter()
             .chain(problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable))
             .chain(self.own_address(state))
+            .chain(self.observed.balance.is_uneven().then(problems::of_balance))
             .chain(problems::of_loops(state, self.raft.id(), &self.driver.troubles()))
             .chain(problems::of_ports(state, &links))
             .chain(problems::of_clocks(state, &links))

@@ -50,6 +50,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("TASKS_FAILING", Critical, "the tasks of {} keep failing", "task list {}"),
     kind("NODE_SICK", Critical, "{} is sick", "node get {}"),
     kind("LEADER_STUCK", Critical, "the leader {} leaves work undone", "node get {}"),
+    kind("NODE_FAILS_AGENTS", Warning, "some agents fail only on {}", "events --node {}"),
     kind("NODE_DISK_SLOW", Warning, "the disk of {} is slow", "node get {}"),
     kind("NODE_FLAPPING", Warning, "{} keeps failing", "events --node {}"),
     kind("NODE_FENCED", Warning, "{} is lost", "events --node {}"),
@@ -107,6 +108,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SWAP_UNUSED", Hint, "idle agents on {} save no memory", "node get {}"),
     kind("FLEETS_NOT_SEPARATED", Hint, "fleets reach each other", "access separate-fleets"),
     kind("GUESTS_NOT_SEPARATED", Hint, "guests of {} are not kept apart", "agent get {}"),
+    kind("NODES_UNEVEN", Hint, "working agents keep the nodes uneven", "rebalance"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
 

@@ -88,6 +88,10 @@ pub struct Timers {
     /// Time without work after which an agent dozes, on the node of the agent.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub idle_after_ms: u64,
+    /// Time for which an agent must fail before it tries another node. After a move, a quarter is
+    /// enough.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub failing_after_ms: u64,
     /// Pause before an agent that is parked for crashes is tried again.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub parked_retry_ms: u64,
@@ -119,6 +123,7 @@ impl Default for Timers {
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
             idle_after_ms: 120_000,
+            failing_after_ms: 80_000,
             parked_retry_ms: 180_000,
             uncopied_wait_ms: 120_000,
         }
@@ -152,6 +157,7 @@ impl Timers {
             notify_calm_ms,
             node_certificate_ms,
             idle_after_ms,
+            failing_after_ms,
             parked_retry_ms,
             uncopied_wait_ms,
         } = *self;
@@ -176,6 +182,7 @@ impl Timers {
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
             ("idle_after_ms", idle_after_ms, 100..=*MILLISECONDS.end()),
+            ("failing_after_ms", failing_after_ms, 100..=*MILLISECONDS.end()),
             ("parked_retry_ms", parked_retry_ms, 100..=*MILLISECONDS.end()),
             ("uncopied_wait_ms", uncopied_wait_ms, MILLISECONDS),
         ];

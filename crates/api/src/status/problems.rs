@@ -55,6 +55,17 @@ pub(crate) fn complete(state: &State, problem: &mut Problem) {
     fleet_proto::problems::complete(problem, &name);
 }
 
+/// Hints at a rebalance that the leader does not make by itself.
+pub(crate) fn of_balance() -> Problem {
+    let message =
+        "the nodes stay uneven, because the agents that would have to move are never idle";
+    problem(
+        "NODES_UNEVEN",
+        message.into(),
+        "`fleet-cluster rebalance` moves them, which restarts them",
+    )
+}
+
 /// Describes a notifier whose latest message has failed.
 pub(crate) fn of_notifier(name: &NotifierName, why: &str) -> Problem {
     let message = format!("notifier {name} cannot send: {why}");

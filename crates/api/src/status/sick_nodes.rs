@@ -139,10 +139,35 @@ fn of_relapses(node: &Node) -> Option<Problem> {
     })
 }
 
+fn of_bans(node: &Node) -> Option<Problem> {
+    let Node { id, name, health, .. } = node;
+    let until = health.bans.iter().map(|ban| ban.until).max()?;
+    let minutes = until.0.saturating_sub(fleet_runtime::clock::now().0).div_ceil(60_000);
+    let kinds = health.bans.iter().map(|ban| match &ban.kind.fleet {
+        Some(fleet) => format!("{} in fleet {fleet}", ban.kind.runtime),
+        None => ban.kind.runtime.to_string(),
+    });
+    let message = format!(
+        "agents have failed on node {id} ({name}), and then served on another node ({}); it is \
+         the last choice for such agents for {minutes} min",
+        Vec::from_iter(kinds).join(", ")
+    );
+    let action = format!(
+        "compare its runtimes and its network with the other nodes; after a repair, \
+         `fleet-cluster node uncordon {name}` ends the wait"
+    );
+    Some(problem("NODE_FAILS_AGENTS", message, &action))
+}
+
 /// Returns the problems that follow from the health of the nodes.
 pub(crate) fn find(state: &State, observed: &Observed) -> Vec<Problem> {
     let of_node = |node: &Node| {
-        let all = [of_sickness(state, observed, node), of_slow_disk(node), of_relapses(node)];
+        let all = [
+            of_sickness(state, observed, node),
+            of_slow_disk(node),
+            of_relapses(node),
+            of_bans(node),
+        ];
         all.map(|problem| problem.map(|problem| about_node(node.id, problem)))
     };
     state.nodes().values().flat_map(of_node).flatten().collect()

@@ -5,6 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -13,12 +17,13 @@ use fleet_core::{
     scheduler::{
         interruption::Work,
         rebalance::{self, Arriving, Progress},
+        relocation::Service,
     },
 };
 use fleet_types::{AgentId, NodeId};
 use tokio::time::Instant;
 
-use super::{Leader, evictions::is_up};
+use super::{Leader, relocation::service};
 
 /// Time for which a working agent is left alone.
 const BUSY_PAUSE: Duration = Duration::from_secs(30);
@@ -30,6 +35,35 @@ const PLAN_PAUSE: Duration = Duration::from_secs(3);
 const COPIES_AFTER: Duration = Duration::from_secs(5);
 /// Time after a change in which agents and copies have each had a further plan.
 const SETTLING: Duration = Duration::from_secs(25);
+
+/// Use of the processor from which on an agent works, in thousandths of a core.
+const WORKING_CPU_MILLIS: u32 = 100;
+
+/// The reasons why the balance waits, which other tasks set or show.
+#[derive(Default)]
+pub struct Hindrances {
+    /// True while a moved agent fails, so that no further agent follows it.
+    pub(super) is_held: AtomicBool,
+    /// The last time at which only working agents could have evened out the nodes.
+    uneven: Mutex<Option<Instant>>,
+}
+
+impl Hindrances {
+    /// Returns whether working agents keep the nodes uneven.
+    pub fn is_uneven(&self) -> bool {
+        self.uneven.lock().expect("no holder panics").is_some_and(|at| at.elapsed() < BUSY_PAUSE)
+    }
+}
+
+/// Returns whether an agent does work that does not pass through the cluster.
+fn works_inside(leader: &Leader, agent: &Agent) -> bool {
+    // A gateway writes all the time, and tells its host of real work.
+    let is_gateway =
+        leader.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.channels.is_some());
+    let computes =
+        leader.observed.loads.of(agent).is_some_and(|it| it.cpu_millis >= WORKING_CPU_MILLIS);
+    !is_gateway && (computes || leader.copies.of(agent).iter().any(|it| it.report.is_written))
+}
 
 /// The next step for an agent that the plan would move.
 enum Verdict {
@@ -76,11 +110,12 @@ impl Balance {
         homes_follow: bool,
     ) -> Option<EvictAgents> {
         let now = Instant::now();
-        let is_moving = !arriving.is_empty() || state.on_the_move().next().is_some();
+        let is_held = leader.observed.balance.is_held.load(Relaxed);
+        let is_moving = is_held || !arriving.is_empty() || state.on_the_move().next().is_some();
         if is_moving {
             self.last_move = now;
         }
-        if now < self.next_plan || !state.placement_policy().rebalance {
+        if is_held || now < self.next_plan || !state.placement_policy().rebalance {
             return None;
         }
         self.skipped.retain(|_, until| now < *until);
@@ -96,6 +131,10 @@ impl Balance {
             });
         }
         if planned.is_none() && !is_moving {
+            let is_uneven = self.skipped.values().any(|until| *until <= now + BUSY_PAUSE)
+                && !rebalance::moves(state, 1).is_empty();
+            *leader.observed.balance.uneven.lock().expect("no holder panics") =
+                is_uneven.then_some(now);
             self.has_begun = false;
             self.next_plan = now + PLAN_PAUSE;
         }
@@ -121,8 +160,14 @@ impl Balance {
     }
 
     fn judge(&mut self, leader: &Leader, state: &State, agent: &Agent, to: NodeId) -> Verdict {
-        if !is_up(leader.observed.state(state, agent)) || state.running_task(&agent.id).is_some() {
+        if service(leader, state, agent) != Service::Serves
+            || works_inside(leader, agent)
+            || state.running_task(&agent.id).is_some()
+        {
             return Verdict::Skip(BUSY_PAUSE);
+        }
+        if leader.copies.doubtful_nodes(state, agent).contains(&to) {
+            return Verdict::Skip(FAILED_PAUSE);
         }
         let is_copying = self.copying.contains(&agent.id);
         if is_copying && !leader.copies.is_ready(agent, to) {

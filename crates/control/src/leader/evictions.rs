@@ -114,7 +114,7 @@ pub fn count_moving(state: &State, observed: &Observed) -> usize {
 }
 
 /// Returns whether an agent runs, or is in a state that waiting does not change.
-pub(super) fn is_up(state: Seen) -> bool {
+fn is_up(state: Seen) -> bool {
     matches!(state, Seen::Ready | Seen::CrashLooping | Seen::Stopped)
 }
 

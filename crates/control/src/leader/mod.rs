@@ -4,6 +4,7 @@
 //!
 //! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
 //! - `healing.rs` takes agents and the lead away from sick nodes.
+//! - `relocation.rs` lets failing agents try other nodes.
 //! - `uncopied.rs` records which agents acknowledge without a copy.
 //! - `outages.rs` records times without a majority.
 //! - `placing.rs` places waiting agents.
@@ -47,6 +48,7 @@ mod outages;
 mod placing;
 mod purges;
 mod raft_members;
+mod relocation;
 mod signs;
 pub mod tasks;
 pub mod trials;
@@ -142,6 +144,7 @@ impl Leader {
         self.start(loops, evictions::RHYTHM, evictions::run);
         self.start(loops, copies::RHYTHM, copies::run);
         self.start(loops, uncopied::RHYTHM, uncopied::run);
+        self.start(loops, relocation::RHYTHM, relocation::run);
         self.start(loops, changes::RHYTHM, changes::run);
         self.start(loops, backups::RHYTHM, backups::run);
         self.start(loops, raft_members::RHYTHM, raft_members::run);

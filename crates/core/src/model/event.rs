@@ -61,6 +61,8 @@ pub enum Cause {
     Choice,
     /// The node has a condition that keeps the agent from serving.
     SickNode,
+    /// The agent fails on the node, and may serve on another one.
+    Failure,
 }
 
 /// Reason why a node gets or loses its vote. The leader decides for all reasons but the first.

@@ -30,6 +30,7 @@ pub mod loss_check;
 pub mod pending;
 pub mod planner;
 pub mod rebalance;
+pub mod relocation;
 pub mod shutdown;
 pub(crate) mod spread;
 pub mod tasks;

@@ -19,6 +19,8 @@ use fleet_runtime::clock;
 
 /// Pause between two writes of the file.
 const SAVE_PAUSE: Duration = Duration::from_secs(10);
+/// Time in which two writes show that an agent works, in milliseconds.
+const WRITING_MS: u64 = 20_000;
 /// Age at which a use is forgotten, in milliseconds. This also removes deleted agents.
 const KEPT_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -27,6 +29,8 @@ struct Table {
     used_at_ms: BTreeMap<u32, u64>,
     /// Agents that have written to HOME since their last acknowledgement.
     written: BTreeSet<u32>,
+    /// Times of the last two rounds that have found changes, the earlier one first.
+    writes_ms: BTreeMap<u32, [u64; 2]>,
     is_unsaved: bool,
 }
 
@@ -71,7 +75,18 @@ impl LastUses {
 
     /// Notes that a round has found changes in an agent's HOME.
     pub(crate) fn note_write(&self, uid: u32) {
-        self.table().written.insert(uid);
+        let mut table = self.table();
+        table.written.insert(uid);
+        let times = table.writes_ms.entry(uid).or_default();
+        *times = [times[1], clock::now().0];
+    }
+
+    /// Returns whether an agent keeps writing. A single write, as at each start, does not count.
+    pub(crate) fn is_writing(&self, uid: u32) -> bool {
+        self.table()
+            .writes_ms
+            .get(&uid)
+            .is_some_and(|times| clock::now().0.abs_diff(times[0]) < WRITING_MS)
     }
 
     /// Notes that an acknowledgement waits for a round. An earlier round may have had its write.
@@ -87,6 +102,7 @@ impl LastUses {
         let json = {
             let mut table = self.table();
             table.is_unsaved = false;
+            table.writes_ms.retain(|_, times| is_kept(times[1]));
             table.used_at_ms.retain(|_, at_ms| is_kept(*at_ms));
             serde_json::to_vec(&table.used_at_ms)?
         };

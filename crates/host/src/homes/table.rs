@@ -324,6 +324,7 @@ impl NodeHomes {
                     uid,
                     generation,
                     foreign_uid: origin.foreign_uid,
+                    is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
                     ..HomeReport::default()
@@ -343,6 +344,7 @@ impl NodeHomes {
                     problem,
                     left_out: self.kept.left_out(agent),
                     uncopied_answers: None,
+                    is_written: false,
                     used_at_ms: self.last_uses.of(label.uid).unwrap_or(0),
                 });
             }

@@ -339,6 +339,7 @@ pub fn cause(cause: Cause) -> &'static str {
             "something else listens on its ports, and its node has no others, or takes no agents"
         }
         Cause::SickNode => "its node is sick",
+        Cause::Failure => "it fails on its node, and tries another one",
         Cause::Shutdown => "the machine of its node shuts down",
         Cause::DrainOverdue => "its node is drained, and the deadline for that has passed",
     }

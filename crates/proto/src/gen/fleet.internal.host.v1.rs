@@ -2985,6 +2985,9 @@ pub struct HomeReport {
     /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
     #[prost(uint64, tag = "21")]
     pub used_at_ms: u64,
+    /// The agent keeps writing to this HOME.
+    #[prost(bool, tag = "1200")]
+    pub is_written: bool,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";

@@ -46,6 +46,8 @@ pub struct Observed {
     pub turns: crate::leader::tasks::Turns,
     /// The leader's actions on sick nodes.
     pub remedies: crate::leader::Remedies,
+    /// The reasons why the balance waits.
+    pub balance: crate::leader::balance::Hindrances,
 }
 
 /// The progress of each running change, by fleet and number, and whether the change is stalled.

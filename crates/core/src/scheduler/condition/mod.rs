@@ -11,7 +11,7 @@
 //! # Guarantees
 //! - No finding depends on the words of a message.
 //! - A fact that a host of an earlier release does not report yields no finding.
-//! - Placement and supervision do not read the condition, so an outage moves and restarts nothing.
+//! - Supervision does not read the condition, so an outage restarts nothing.
 
 mod facts;
 mod outcomes;

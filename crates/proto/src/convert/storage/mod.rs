@@ -141,7 +141,7 @@ coded!(put_cause, get_cause, core::Cause, "cause",
     1 => core::Cause::Operator, 2 => core::Cause::Drain, 3 => core::Cause::Rebalance,
     4 => core::Cause::UnfitNode, 5 => core::Cause::PortsTaken,
     6 => core::Cause::DrainOverdue, 7 => core::Cause::Shutdown, 8 => core::Cause::Choice,
-    9 => core::Cause::SickNode);
+    9 => core::Cause::SickNode, 10 => core::Cause::Failure);
 coded!(put_condition_kind, get_condition_kind, ConditionKind, "kind of a condition",
     1 => ConditionKind::DiskFailed, 2 => ConditionKind::Unreachable,
     3 => ConditionKind::PacketsLost, 4 => ConditionKind::DiskFull,
