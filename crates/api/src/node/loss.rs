@@ -166,7 +166,8 @@ impl Api {
             // Without a majority of the voters, nobody knows when the agents start again.
             losses.iter_mut().for_each(|loss| (loss.after, loss.ready_after) = (None, None));
         }
-        PlanNodeLossResponse { losses, moves_paused, majority_lost }
+        let shutdown = Some(self.check_shutdown(state, node));
+        PlanNodeLossResponse { losses, moves_paused, majority_lost, shutdown }
     }
 }
 

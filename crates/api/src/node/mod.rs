@@ -11,6 +11,7 @@ mod confirm_dead;
 mod hold;
 mod liveness;
 mod loss;
+mod may_stop;
 
 use std::{collections::BTreeSet, ops::Bound, time::Duration};
 

@@ -42,7 +42,7 @@ fn command_groups(path: &str) -> &'static [Group] {
         ],
         "node" => &[
             ("Inspect", "list get plan-loss wait-ready"),
-            ("Maintenance", "drain cordon uncordon hold release"),
+            ("Maintenance", "may-stop drain cordon uncordon hold release"),
             ("Membership", "promote demote remove confirm-dead"),
         ],
         "backup" => &[

@@ -101,6 +101,16 @@ pub enum Node {
         /// Name or number of the node
         node: String,
     },
+    /// Check that a machine may shut down now; exits with 1 and the reasons if not
+    ///
+    /// Example: `fleet-cluster node may-stop n2 --wait 5m && ssh n2 reboot`
+    MayStop {
+        /// Name or number of the node
+        node: String,
+        /// Wait for at most this time until the machine may shut down
+        #[arg(long, value_name = "DURATION", value_parser = seconds)]
+        wait: Option<u64>,
+    },
     /// Let the daemon of a node be away for longer than a lease, without moving its agents
     ///
     /// Use this before you stop a daemon for maintenance. If the node fails meanwhile, its agents
@@ -517,6 +527,7 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
             drain(&client, &node, at_once, deadline, now, wait).await?;
             let done = if wait.no_wait { "is being drained" } else { "is drained" };
             eprintln!("node {node} {done}");
+            warn_of_majority(&client, &node).await;
         }
         Node::Promote { node } => {
             promote(&client, &node).await?;
@@ -528,6 +539,7 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
             show_votes(&client).await?;
         }
         Node::Remove { node, dry_run } => remove(&client, &node, dry_run).await?,
+        Node::MayStop { node, wait } => may_stop(&client, &node, wait).await?,
         Node::PlanLoss { node } => plan_loss(global, &client, &node).await?,
         Node::Hold { node, seconds } => hold(&client, &node, seconds, request_id).await?,
         Node::Release { node } => release(&client, &node, request_id).await?,
@@ -537,4 +549,37 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails unless a machine may shut down now, or within `wait` seconds.
+async fn may_stop(client: &Client, node: &str, wait: Option<u64>) -> Result<()> {
+    let look = || async move {
+        let request = PlanNodeLossRequest { name: node_name(node) };
+        let check = call!(client, NodeServiceClient::plan_node_loss, request).await?.shutdown;
+        let obstacles = check
+            .context("the leader runs a release without this check; upgrade the voters")?
+            .obstacles;
+        Ok(if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join("; ")) })
+    };
+    let what = format!("node {node} must stay on");
+    match wait {
+        Some(seconds) => wait_for(seconds, &what, look).await?,
+        None => look().await?.map_err(|why| anyhow::anyhow!("{what}: {why}"))?,
+    }
+    eprintln!("node {node} may shut down now");
+    Ok(())
+}
+
+/// Warns if the cluster needs the vote of a drained node. The drain has succeeded in any case.
+async fn warn_of_majority(client: &Client, node: &str) {
+    let request = PlanNodeLossRequest { name: node_name(node) };
+    if call!(client, NodeServiceClient::plan_node_loss, request)
+        .await
+        .is_ok_and(|it| it.majority_lost)
+    {
+        eprintln!(
+            "warning: keep the machine on, because all agents would stop without its vote; \
+             `fleet-cluster node may-stop {node}` says when it may go"
+        );
+    }
 }

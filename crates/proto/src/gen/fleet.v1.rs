@@ -11264,6 +11264,9 @@ pub struct PlanNodeLossResponse {
     /// agents on the other nodes stop too when their node's lease expires.
     #[prost(bool, tag = "3")]
     pub majority_lost: bool,
+    /// Says whether the machine may shut down in order now. Leaders before 0.6.0 do not set this.
+    #[prost(message, optional, tag = "4")]
+    pub shutdown: ::core::option::Option<ShutdownCheck>,
 }
 impl ::prost::Name for PlanNodeLossResponse {
     const NAME: &'static str = "PlanNodeLossResponse";
@@ -11533,6 +11536,24 @@ impl ::prost::Name for NodeCondition {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.NodeCondition".into()
+    }
+}
+/// The consequences of shutting a machine down now.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ShutdownCheck {
+    /// The reasons to keep the machine on, in words; empty if it may shut down.
+    #[prost(string, repeated, tag = "1")]
+    pub obstacles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ShutdownCheck {
+    const NAME: &'static str = "ShutdownCheck";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ShutdownCheck".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ShutdownCheck".into()
     }
 }
 /// Generated client implementations.
