@@ -99,10 +99,16 @@ impl Node {
         snapshot::remove_unfinished(&snapshots)?;
         snapshot::remove_damaged(&snapshots)?;
         let store = Store::open(&options.dir.join("db"))?;
-        let mut log = LogStore::open(store.clone(), &options.acknowledged, options.id.0)?;
+        let explain = |error: OpenError| match crate::store::find_corruption(&options.dir) {
+            Some(damage) => OpenError::Damaged { path: options.dir.join("db"), damage },
+            None => error,
+        };
+        let mut log =
+            LogStore::open(store.clone(), &options.acknowledged, options.id.0).map_err(explain)?;
         log.syncs_inline = threads == Threads::Shared;
         let (changes, _) = broadcast::channel(CHANGES_BUFFERED);
-        let machine = StateMachine::open(store, snapshots.clone(), changes.clone())?;
+        let machine = StateMachine::open(store, snapshots.clone(), changes.clone())
+            .map_err(|error| explain(error.into()))?;
         let (applied, index) = (machine.shared(), machine.index());
         let acknowledged = Arc::new(Acknowledged::new());
         let answered = Arc::new(Acknowledged::after(options.downtime));
@@ -541,6 +547,11 @@ impl Node {
         if tokio::time::timeout(patience, handed_over).await.is_err() {
             tracing::warn!(to = to.0, "the other node did not take over leadership in time");
         }
+    }
+
+    /// Calls a voter at this address until the state has a new address for it.
+    pub fn note_address(&self, voter: NodeId, address: String) {
+        self.inner.directory.note(voter, address);
     }
 
     /// Stops Raft and all other tasks on [`Node::thread`].

@@ -66,12 +66,23 @@ pub(crate) fn index_of(key: &[u8]) -> io::Result<u64> {
 
 /// Returns the damage that keeps the database below Raft's directory from opening. Changes no file.
 pub fn find_damage(raft_dir: &Path) -> Option<String> {
+    find_corruption(raft_dir).map(rocksdb::Error::into_string)
+}
+
+pub(crate) fn find_corruption(raft_dir: &Path) -> Option<rocksdb::Error> {
     let dir = &raft_dir.join("db");
     let look = || {
         let mut options = Options::default();
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        let error = DB::open_cf_with_opts_for_read_only(&options, dir, families(), false).err()?;
-        (error.kind() == rocksdb::ErrorKind::Corruption).then(|| error.into_string())
+        let error = match DB::open_cf_with_opts_for_read_only(&options, dir, families(), false) {
+            // Only a read checks the blocks of a table.
+            Ok(db) => families().into_iter().find_map(|(name, _)| {
+                db.iterator_cf(&db.cf_handle(name)?, rocksdb::IteratorMode::Start)
+                    .find_map(Result::err)
+            })?,
+            Err(error) => error,
+        };
+        (error.kind() == rocksdb::ErrorKind::Corruption).then_some(error)
     };
     // A daemon that starts replaces files, which looks like damage for a moment.
     dir.exists().then(look)?.filter(|first| look().as_ref() == Some(first))

@@ -204,15 +204,23 @@ pub fn init(data: &DataDir, place: &Place, profile: LeaseProfile) -> Result<Cont
 ///
 /// # Errors
 /// When the daemon runs, or the directory holds no node or cannot be written.
-pub fn set_address(data: &DataDir, place: &Place) -> Result<(), SetupError> {
+pub fn set_address(
+    data: &DataDir,
+    place: &Place,
+    voters: &[(u64, HostPort)],
+) -> Result<(), SetupError> {
     let _daemon_is_off = lock(data.path())?;
     let mut node = data.load()?;
     node.address = place.address.clone();
     node.listen = place.listen.to_string();
-    for member in node.members.iter_mut().filter(|member| member.node_id == node.node.0) {
-        member.api_address.clone_from(&node.address.api);
-        member.peer_address.clone_from(&node.address.peer);
-        member.lease_address.clone_from(&node.address.lease);
+    let others =
+        voters.iter().map(|(id, api)| (*id, fleet_control::network::ports::address_at(api)));
+    for (id, address) in others.chain([(node.node.0, node.address.clone())]) {
+        if let Some(member) = node.members.iter_mut().find(|member| member.node_id == id) {
+            member.api_address = address.api;
+            member.peer_address = address.peer;
+            member.lease_address = address.lease;
+        }
     }
     Ok(data.save(&node)?)
 }

@@ -73,6 +73,7 @@ impl Daemon {
             log: LogLimits::default(),
         };
         let raft = Node::open_on(threads, config).await?;
+        self.note_moved_voters(&raft);
         let proposer = Proposer::start(raft.clone());
         let observed = Arc::new(Observed::default());
         let copies = Arc::new(Copies::default());
@@ -123,6 +124,17 @@ impl Daemon {
         });
         fleet_api::start_watching(&api, self.config.timers);
         Ok(VoterServices { raft, proposer, api })
+    }
+
+    /// Prefers the addresses from `set-address` while the state does not know of this node's move.
+    fn note_moved_voters(&self, raft: &Node) {
+        if raft.read(|state| {
+            state.nodes().get(&self.me.node).is_some_and(|it| it.address != self.me.address)
+        }) {
+            for voter in &self.me.members {
+                raft.note_address(NodeId(voter.node_id), voter.peer_address.clone());
+            }
+        }
     }
 
     /// Creates the cluster, on the node on which `init` was run.

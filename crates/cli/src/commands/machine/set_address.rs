@@ -9,8 +9,10 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use fleet_control::data_dir::DataDir;
+use fleet_proto::v1::Member;
 use fleet_runtime::Config;
 use fleet_server::setup::{self, Place};
+use fleet_types::HostPort;
 
 use crate::{
     args::{CONFIG, ip},
@@ -26,6 +28,9 @@ pub struct SetAddress {
     /// IP address on which the daemon listens [default: all addresses of the machine]
     #[arg(long, value_name = "IP", value_parser = ip)]
     pub listen: Option<IpAddr>,
+    /// Old and new address of a voter that has moved, too, like 10.0.0.2=10.1.0.2; repeatable
+    #[arg(long, value_name = "OLD=NEW")]
+    pub peer: Vec<String>,
     /// The daemon's configuration file
     #[arg(long, default_value = CONFIG, value_name = "FILE")]
     pub config: PathBuf,
@@ -42,16 +47,36 @@ fn stop_daemon() -> Result<()> {
     Ok(())
 }
 
+/// Returns the number and the new address of the voter that a value of `--peer` names.
+fn moved_voter(text: &str, voters: &[Member]) -> Result<(u64, HostPort)> {
+    let (old, new) = text
+        .split_once('=')
+        .with_context(|| format!("--peer {text}: write OLD=NEW, like 10.0.0.2=10.1.0.2"))?;
+    let new = setup::target(new)?;
+    // A repeated command finds the new address.
+    let voter = [&setup::target(old)?, &new]
+        .into_iter()
+        .find_map(|at| voters.iter().find(|it| it.api_address == at.to_string()));
+    let known: Vec<&str> = voters.iter().map(|it| it.api_address.as_str()).collect();
+    let voter = voter.with_context(|| {
+        format!("--peer {text}: no voter was at {old}; they were at {}", known.join(", "))
+    })?;
+    Ok((voter.node_id, new))
+}
+
 /// Carries out `set-address`.
 pub async fn run(args: SetAddress) -> Result<ExitCode> {
     let config = Config::load(&args.config, args.config != Path::new(CONFIG))?;
     let data = DataDir::new(&config.data_dir);
     let place = Place::new(data.load()?.name, &args.address, args.listen)?;
+    let members = data.load()?.members;
+    let voters =
+        args.peer.iter().map(|text| moved_voter(text, &members)).collect::<Result<Vec<_>>>()?;
     warn(&place);
     if !args.no_start && Path::new("/run/systemd/system").exists() {
         stop_daemon()?;
     }
-    setup::set_address(&data, &place)?;
+    setup::set_address(&data, &place, &voters)?;
     eprintln!("this node is at {} now; the cluster learns it from the daemon", place.address.api);
     start_daemon(&args.config, args.no_start, START_SECONDS).await?;
     Ok(ExitCode::SUCCESS)
