@@ -2,7 +2,10 @@
 
 use fleet_proto::home::KnownFile;
 
-use crate::blocks::{Block, Hash, block_bytes, hash_of_zeros};
+use crate::{
+    blocks::{Block, Hash, block_bytes, hash_of_zeros},
+    digests::mix,
+};
 
 /// Number of zero blocks up to which a list has their hashes. Older nodes know only that form, and
 /// send a file again if it is listed with holes.
@@ -28,6 +31,11 @@ impl Hashes {
         if let Some((_, hash)) = block.content {
             self.0.push((number(block.offset, size), hash));
         }
+    }
+
+    /// Returns one digest for all blocks.
+    pub(crate) fn digest(&self) -> u64 {
+        self.0.iter().fold(0, |sum, (number, hash)| sum.wrapping_add(mix(hash, (*number).into())))
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {

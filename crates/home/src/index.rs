@@ -10,6 +10,7 @@ use fleet_proto::home::KnownFiles;
 
 use crate::{
     attributes::{Attributes, Kind},
+    digests::of_entry,
     finding::Tracking,
     hashes::Hashes,
     left_out::{self, Reason},
@@ -22,7 +23,7 @@ const TICK_NS: i64 = 10_000_000;
 /// The same for a file that was read while the agent ran, once the agent has stopped. A program
 /// that changes a file by a memory mapping changes the file's times only with the first write after
 /// the kernel has written the file to disk, which takes half a minute.
-const MAPPED_NS: i64 = 600_000_000_000;
+pub(crate) const MAPPED_NS: i64 = 600_000_000_000;
 /// Maximum number of hashes in an index. They take 160 MB, and stand for at least 32 GiB of data.
 /// Further files have no hashes, and travel whole when they change.
 const HASHES_MAX: usize = 8 << 20;
@@ -51,6 +52,8 @@ pub(crate) struct Files {
     /// Size of all files without holes, in bytes, and the number of all hashes.
     bytes: u64,
     hashes: usize,
+    /// Sum of the digests of all entries.
+    pub(crate) digest: u64,
     /// Number of the latest walk through HOME or through a directory in it.
     walk: u64,
 }
@@ -61,6 +64,8 @@ pub(crate) struct Entry {
     /// Size of a file, and the hashes of its blocks if they are known.
     pub(crate) size: u64,
     pub(crate) hashes: Option<Hashes>,
+    /// Digest of a file's blocks, or of the target of a link.
+    pub(crate) content: u64,
     /// Hash of the extended attributes, or of the target of a link.
     pub(crate) details: u64,
     /// The file in HOME that the copy was made from. Unknown if the copy's node has listed the
@@ -115,7 +120,9 @@ impl Index {
         for file in known.files {
             let is_further_name = file.is_further_name;
             let hashes = Hashes::from_known(&file).filter(|_| !is_further_name);
-            let entry = Entry { size: file.size, hashes, is_further_name, ..Entry::default() };
+            let content = hashes.as_ref().map_or(0, Hashes::digest);
+            let entry =
+                Entry { size: file.size, content, hashes, is_further_name, ..Entry::default() };
             self.files.replace(&file.path.into(), Some(entry));
         }
     }
@@ -175,6 +182,7 @@ impl Files {
         let previous = self.entries.remove(path);
         if let Some(previous) = &previous {
             self.bytes -= previous.bytes();
+            self.digest = self.digest.wrapping_sub(of_entry(path, previous.size, previous.content));
             self.hashes -= previous.hash_count();
             self.incomplete.remove(path);
             if let Some(about) = previous.about(Kind::File) {
@@ -186,6 +194,7 @@ impl Files {
                 entry.hashes = None;
             }
             self.bytes += entry.bytes();
+            self.digest = self.digest.wrapping_add(of_entry(path, entry.size, entry.content));
             self.hashes += entry.hash_count();
             self.incomplete.extend(entry.lacks.map(|reason| (path.clone(), reason)));
             self.names.extend(entry.about(Kind::File).map(|about| (about.inode, path.clone())));

@@ -127,5 +127,16 @@ pub(crate) fn label_after(
 ) -> CopyLabel {
     let SyncEnd { base, generation, r#final: is_final, entries, bytes, line, continues, .. } = *end;
     let origin = Origin { cluster: store.cluster, line, continues, foreign_uid: 0 };
-    CopyLabel { uid, generation, is_final, base, entries, bytes, origin, synced }
+    CopyLabel {
+        uid,
+        generation,
+        is_final,
+        base,
+        entries,
+        bytes,
+        digest: end.digest,
+        is_damaged: false,
+        origin,
+        synced,
+    }
 }

@@ -22,6 +22,11 @@
 //! the agent. A thread that has an [`OpenState`] must drop it before it calls them. The same holds
 //! for a [`Receiver`], but only for that of a first copy.
 //!
+//! # Reading back
+//!
+//! Each round brings a digest of the whole HOME, against which [`HomeStore::check_copy`] reads the
+//! copy back. [`HomeStore::check_home`] finds files in a HOME that have changed without a write.
+//!
 //! # Example
 //!
 //! ```
@@ -72,6 +77,7 @@
 mod archive;
 mod attributes;
 mod blocks;
+mod digests;
 mod error;
 mod extended;
 mod finding;
@@ -104,6 +110,7 @@ mod unsynced;
 mod watch;
 mod writer;
 
+pub use digests::{Digests, Pace};
 pub use error::FileError;
 pub use folding::unfold;
 pub use index::Index;

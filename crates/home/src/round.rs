@@ -143,6 +143,7 @@ impl<'a> Reading<'a> {
         Ok(Round {
             entries: files.len().saturating_sub(1) as u64,
             bytes: files.bytes(),
+            digest: files.digest,
             frozen: self.frozen,
             cpu: Duration::ZERO,
             changed,

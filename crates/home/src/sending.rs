@@ -8,12 +8,12 @@ use rustix::{
     fs::{OFlags, fstat},
     io::Errno,
 };
-use twox_hash::XxHash3_128;
 
 use crate::{
     SourceError,
     attributes::{Attributes, Kind, safe_mode},
     blocks::{READ_BYTES, block_bytes},
+    digests::mix,
     error::At,
     extended::{self, Found},
     finding::Changed,
@@ -111,7 +111,8 @@ impl Reading<'_> {
             Err(error) if is_gone(error) || error == Errno::INVAL => return self.postpone(path),
             target => target.at_inner(path)?,
         };
-        let entry = Entry { details: hash(&target), ..self.describe(about, Found::default()).0 };
+        let content = mix(&target, 0);
+        let entry = Entry { details: content, content, ..self.describe(about, Found::default()).0 };
         if !self.has_header(path, &entry) {
             self.touch_parent(path);
             self.outbox.put(Change { target, ..header(path, change::Kind::Link, &about) })?;
@@ -146,7 +147,8 @@ impl Reading<'_> {
         if let Some(first) = first.filter(|first| first != path) {
             if self.source.reader.takes_hard_links {
                 self.touch_parent(path);
-                self.set(path, Entry { is_further_name: true, ..entry });
+                let content = self.draft.files().get(&first).map_or(0, |it| it.content);
+                self.set(path, Entry { is_further_name: true, content, ..entry });
                 self.hard_links.insert(path.to_vec(), first);
                 return Ok(());
             }
@@ -157,7 +159,9 @@ impl Reading<'_> {
         }
         let header = Change { extended, ..header(path, change::Kind::File, &about) };
         let mut changed = ChangedFile::new(header);
-        entry.hashes = Some(self.send_blocks(&file, &mut changed)?);
+        let hashes = self.send_sound_blocks(&file, &about, &mut changed)?;
+        entry.content = hashes.digest();
+        entry.hashes = Some(hashes);
         let has_header = self.has_header(path, &entry);
         if self.outbox.finish_file(changed, !has_header)? {
             self.touch_parent(path);
@@ -174,6 +178,30 @@ impl Reading<'_> {
         let Some(entry) = files.get(path) else { return false };
         let was = entry.about(Kind::File).filter(|was| was.inode != about.inode);
         entry.is_further_name || was.is_some_and(|was| files.names_of(was.inode).nth(1).is_some())
+    }
+
+    /// Like [`Reading::send_blocks`], but lets no damage of an unchanged file reach the copy.
+    fn send_sound_blocks(
+        &mut self,
+        file: &File,
+        about: &Attributes,
+        changed: &mut ChangedFile,
+    ) -> Result<Hashes, SourceError> {
+        let Some(sound) = self.source.stored.of(about) else {
+            return self.send_blocks(file, changed);
+        };
+        let path = changed.header.path.clone();
+        let copied =
+            self.draft.files().get(&path).filter(|it| (it.size, it.content) == (about.size, sound));
+        if let Some(hashes) = copied.and_then(|it| it.hashes.clone()) {
+            return Ok(hashes);
+        }
+        let hashes = self.send_blocks(file, changed)?;
+        let after = Attributes::new(&fstat(file).at_inner(&path)?);
+        if hashes.digest() != sound && self.source.stored.of(&after).is_some() {
+            return Err(SourceError::Damaged { path: String::from_utf8_lossy(&path).into_owned() });
+        }
+        Ok(hashes)
     }
 
     /// Sends the blocks that the copy lacks, and returns the hashes of all blocks.
@@ -222,7 +250,7 @@ impl Reading<'_> {
             Origin { about, read_ns: self.pass.began_ns, was_running: self.agent.is_some() };
         let entry = Entry {
             size: if about.kind == Kind::File { about.size } else { 0 },
-            details: hash(&found.copied.encode_to_vec()),
+            details: mix(&found.copied.encode_to_vec(), 0),
             origin: Some(origin),
             lacks,
             ..Entry::default()
@@ -248,11 +276,6 @@ impl Reading<'_> {
         self.hard_links.remove(path);
         self.draft.set(path, Some(entry));
     }
-}
-
-#[expect(clippy::cast_possible_truncation, reason = "half of the hash is enough for a few bytes")]
-fn hash(bytes: &[u8]) -> u64 {
-    XxHash3_128::oneshot(bytes) as u64
 }
 
 /// Returns a change without content.

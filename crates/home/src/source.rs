@@ -7,7 +7,7 @@ use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
-    Index, Skip, Watcher,
+    Digests, Index, Skip, Watcher,
     attributes::{Attributes, Kind},
     error::{At, FileError},
     left_out::Reason,
@@ -52,6 +52,8 @@ pub struct Source<'a> {
     pub watcher: Option<&'a Watcher>,
     /// Abilities of the node with the copy. They must be the same in all rounds with one index.
     pub reader: Abilities,
+    /// Digests from earlier reads of HOME, by which a round tells damage from a change.
+    pub stored: Digests,
 }
 
 /// Kinds of changes that not every node can apply.
@@ -101,6 +103,8 @@ pub struct Round {
     pub entries: u64,
     /// Size of all files without holes, in bytes.
     pub bytes: u64,
+    /// Digest of all paths and contents that the copy has now.
+    pub digest: u64,
     /// Time for which the agent stood still.
     pub frozen: Duration,
     /// Processor time that the call took.
@@ -122,6 +126,15 @@ pub enum SourceError {
     TooManyEntries {
         /// The limit.
         max: u64,
+    },
+    /// A file differs from its stored digest, and the copy lacks the sound version.
+    #[error(
+        "{path} in HOME has changed without a write, so its disk has damaged it: restore or delete \
+         the file, or `touch` it to keep it as it is"
+    )]
+    Damaged {
+        /// Path below HOME.
+        path: String,
     },
     /// A file is too large.
     #[error("{path} in HOME has {bytes} bytes, the limit is {FILE_BYTES_MAX}: delete the file")]
@@ -175,7 +188,15 @@ impl<'a> Source<'a> {
     /// Returns a reader of `home`, which belongs to the agent with the Unix user id `uid`.
     pub fn new(home: &'a Path, skip: &'a Skip, uid: u32) -> Self {
         let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
-        Self { home, skip, uid, limits: Limits::default(), watcher: None, reader }
+        Self {
+            home,
+            skip,
+            uid,
+            limits: Limits::default(),
+            watcher: None,
+            reader,
+            stored: Digests::default(),
+        }
     }
 
     /// Passes the difference between HOME and `index` to `send`, in messages of at most 1 MiB, and

@@ -11,10 +11,10 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
-use fleet_home::{Abilities, Index, Round, Source, permission::Permission};
+use fleet_home::{Abilities, Index, Pace, Round, Source, SourceError, permission::Permission};
 use fleet_proto::{
     convert::host::parse_agent,
     error::status,
@@ -33,7 +33,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::{
     homes::{
         arrival::age_max,
-        copying::{BASE_UNKNOWN, HOME_NOT_READ},
+        copying::{BASE_UNKNOWN, HOME_MISSING, HOME_NOT_READ},
         pacing::{FROZEN_AGEING, Pacing},
         quiet::{Circumstances, Question, Quiet},
         served::Served,
@@ -196,6 +196,7 @@ impl Call {
         let homes = self.host.homes().clone();
         let start = self.start.clone();
         let Served { state, generation, descent, is_new } = homes.served(&self.agent, &start)?;
+        self.check_copy(state)?;
         let open = match homes.of(&self.agent).open(state) {
             Ok(open) => Some(open),
             Err(_) if is_new => None,
@@ -218,7 +219,7 @@ impl Call {
             self.copy.base = 0;
             return Err(not_read("the agent has started while its HOME was read"));
         }
-        self.note_use(&round);
+        self.note_use(&round, began, state == "home" && open.is_some());
         if round.changed || self.copy.base == 0 {
             self.copy.base = rand::random_range(1..=u64::MAX);
         }
@@ -241,6 +242,7 @@ impl Call {
             r#final: state != "home" || has_rested,
             entries: round.entries,
             bytes: round.bytes,
+            digest: Some(round.digest),
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
             is_resting: is_quiet,
             used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
@@ -249,9 +251,25 @@ impl Call {
         Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })
     }
 
-    /// Notes what a round shows about the use of the agent.
-    fn note_use(&self, round: &Round) {
+    /// Refuses to pass the damage of a copy on, because the caller would store a fitting digest.
+    fn check_copy(&self, state: &str) -> Result<(), Status> {
+        if state == "copy"
+            && self.start.refuses_damage
+            && self.host.homes().finds_damage(&self.agent, Pace::Full).map_err(not_read)?
+        {
+            let why = format!("the copy on node {} is damaged", self.host.homes().node);
+            return Err(refused(Code::FailedPrecondition, HOME_MISSING, why));
+        }
+        Ok(())
+    }
+
+    /// Notes what a round shows about the use of the agent, and that another node has the HOME.
+    fn note_use(&self, round: &Round, began: Instant, is_home: bool) {
         let homes = self.host.homes();
+        if is_home && self.start.point.is_empty() {
+            // Without the note, the HOME only stays for longer after the agent has left.
+            let _ = homes.of(&self.agent).note_served(SystemTime::now() - began.elapsed());
+        }
         // A first round has changes although the agent has written nothing.
         if round.changed && self.copy.base != 0 {
             homes.last_uses.note_write(self.start.uid);
@@ -280,6 +298,10 @@ impl Call {
         }
         source.watcher = serving.watcher.as_ref().filter(|_| is_home);
         source.reader = self.copy.abilities;
+        // Later rounds read only files that have changed.
+        if is_home && (self.copy.base == 0 || host.homes().is_home_damaged(agent)) {
+            source.stored = host.homes().of(agent).stored_digests(host.homes().descent(agent).line);
+        }
         let stopping = Pacing::stopping(&source.limits);
         let standstill = Standstill::new(host, agent, stopping);
         let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
@@ -297,7 +319,11 @@ impl Call {
             sent += bytes;
             self.answers.blocking_send(Ok(response)).map_err(io::Error::other)
         };
-        let round = source.sync(&mut self.copy.index, freezer, &mut send).map_err(not_read)?;
+        let round = source.sync(&mut self.copy.index, freezer, &mut send);
+        if matches!(round, Err(SourceError::Damaged { .. })) {
+            host.homes().note_damaged_home(agent);
+        }
+        let round = round.map_err(not_read)?;
         if source.watcher.is_some() && !round.is_watched && self.copy.synced.is_none() {
             let advice = "raise the sysctl fs.inotify.max_user_watches";
             tracing::warn!(%agent, advice, "a HOME cannot be watched, so each round walks it");
@@ -377,7 +403,9 @@ impl HomeCopyService for HomeService {
                         tokio::time::sleep(AWAITED_POLL).await;
                     }
                 };
-                homes.serving.rounds.run(awaited, move || call.answer()).await;
+                let Serving { rounds, first_rounds, .. } = &homes.serving;
+                let turns = if call.start.is_first { first_rounds } else { rounds };
+                turns.run(awaited, move || call.answer()).await;
             }
         });
         Ok(Response::new(ReceiverStream::new(responses)))

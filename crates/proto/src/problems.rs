@@ -51,6 +51,8 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NODE_SICK", Critical, "{} is sick", "node get {}"),
     kind("LEADER_STUCK", Critical, "the leader {} leaves work undone", "node get {}"),
     kind("NODE_FAILS_AGENTS", Warning, "some agents fail only on {}", "events --node {}"),
+    kind("NODE_DISK_DAMAGE", Warning, "the disk of {} has damaged files", "node get {}"),
+    kind("HOME_DAMAGED", Warning, "the HOME of {} has damaged files", "agent get {}"),
     kind("NODE_DISK_SLOW", Warning, "the disk of {} is slow", "node get {}"),
     kind("NODE_FLAPPING", Warning, "{} keeps failing", "events --node {}"),
     kind("NODE_FENCED", Warning, "{} is lost", "events --node {}"),

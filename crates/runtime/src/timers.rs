@@ -88,6 +88,9 @@ pub struct Timers {
     /// Time without work after which an agent dozes, on the node of the agent.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub idle_after_ms: u64,
+    /// Pause between two readings of all HOMEs and copies, on the node that has them.
+    #[serde(deserialize_with = "amount::milliseconds")]
+    pub home_check_pause_ms: u64,
     /// Time for which an agent must fail before it tries another node. After a move, a quarter is
     /// enough.
     #[serde(deserialize_with = "amount::milliseconds")]
@@ -123,6 +126,7 @@ impl Default for Timers {
             notify_calm_ms: 300_000,
             node_certificate_ms: YEAR_MS,
             idle_after_ms: 120_000,
+            home_check_pause_ms: 24 * 3_600_000,
             failing_after_ms: 80_000,
             parked_retry_ms: 180_000,
             uncopied_wait_ms: 120_000,
@@ -157,6 +161,7 @@ impl Timers {
             notify_calm_ms,
             node_certificate_ms,
             idle_after_ms,
+            home_check_pause_ms,
             failing_after_ms,
             parked_retry_ms,
             uncopied_wait_ms,
@@ -182,6 +187,7 @@ impl Timers {
             ("notify_calm_ms", notify_calm_ms, MILLISECONDS),
             ("node_certificate_ms", node_certificate_ms, 10_000..=YEAR_MS),
             ("idle_after_ms", idle_after_ms, 100..=*MILLISECONDS.end()),
+            ("home_check_pause_ms", home_check_pause_ms, 100..=YEAR_MS),
             ("failing_after_ms", failing_after_ms, 100..=*MILLISECONDS.end()),
             ("parked_retry_ms", parked_retry_ms, 100..=*MILLISECONDS.end()),
             ("uncopied_wait_ms", uncopied_wait_ms, MILLISECONDS),

@@ -284,7 +284,13 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
 }
 
 /// Returns the reason why a node that takes agents may not serve them.
-fn doubt(node: &Node) -> Option<String> {
+fn doubt(node: &Node, agent: &Agent) -> Option<String> {
+    let kind = fleet_core::model::AgentKind::of(&agent.id.fleet, &agent.spec);
+    if node.health.bans.iter().any(|ban| ban.kind == kind) {
+        return Some(
+            "but the node is the last choice, because such agents have failed there".into(),
+        );
+    }
     match node.health.conditions.iter().find(|it| it.kind.is_sickness()) {
         Some(condition) => Some(format!("but the node is sick: it {}", describe(condition))),
         None => (node.health.phase == Phase::Probation)
@@ -314,7 +320,7 @@ pub(super) fn shown(state: &State, agent: &Agent, id: NodeId, verdict: &Verdict)
                 }
                 _ => compared,
             };
-            let why: String = node.and_then(doubt).unwrap_or(why);
+            let why: String = node.and_then(|it| doubt(it, agent)).unwrap_or(why);
             let message = format!(
                 "the agent could run here, besides {agents} others; the node is {full} % full; {why}"
             );

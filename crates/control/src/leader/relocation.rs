@@ -7,7 +7,7 @@ use fleet_core::{
     rules::RULES_OF_OUTCOMES,
     scheduler::{
         condition::Reason,
-        relocation::{Decisions, Facts, Relocation, Service},
+        relocation::{self, Decisions, Facts, Relocation, Service},
     },
 };
 use fleet_runtime::clock;
@@ -44,6 +44,11 @@ fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisi
         doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
     };
     let mut decisions = relocation.pass(state, &facts);
+    // The keeper has kept the sound version of each damaged file.
+    let damaged = leader.copies.with_damaged_homes(state).into_iter();
+    decisions.evictions.extend(
+        damaged.filter_map(|it| relocation::to_keeper(state, it, leader.copies.keeper(it)?)),
+    );
     decisions.is_waiting |= !decisions.evictions.is_empty();
     decisions.evictions.retain(|eviction| {
         let planned = state.agent(&eviction.agent).zip(eviction.to);
@@ -57,7 +62,7 @@ fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisi
 }
 
 pub(super) const RHYTHM: Rhythm =
-    Rhythm::new("moves of failing agents", &[Topic::Nodes, Topic::Reports])
+    Rhythm::new("moves of failing agents", &[Topic::Nodes, Topic::Reports, Topic::Homes])
         .with_pause(PAUSE)
         .stretched(100, Duration::MAX);
 

@@ -85,6 +85,8 @@ impl HomeStore {
             is_final: false,
             base: 0,
             entries: 0,
+            digest: None,
+            is_damaged: false,
             bytes: state.bytes,
             origin: Origin { cluster: self.cluster, ..Origin::default() },
             synced: UNIX_EPOCH + Duration::from_millis(state.at_ms),

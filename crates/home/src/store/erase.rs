@@ -34,6 +34,7 @@ impl HomeStore {
             work.discard_copy()?;
         }
         work.discard_uploads()?;
+        work.delete(super::expiry::HELD)?;
         work.discard_leftovers()?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");

@@ -183,6 +183,8 @@ impl Work {
             is_final: false,
             base: 0,
             entries: 0,
+            digest: None,
+            is_damaged: false,
             bytes: 0,
             origin: Origin { cluster: self.store.cluster, ..Origin::default() },
             synced: used,

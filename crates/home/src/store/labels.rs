@@ -73,6 +73,12 @@ pub struct CopyLabel {
     pub entries: u64,
     /// Size of all files, in bytes; 0 if it is unknown.
     pub bytes: u64,
+    /// Digest of all paths and contents; none if a node before 0.6.0 or a restore made the copy.
+    #[serde(default)]
+    pub digest: Option<u64>,
+    /// True if the files have differed from that digest.
+    #[serde(default)]
+    pub is_damaged: bool,
     /// Cluster and line of the HOME.
     #[serde(default)]
     pub origin: Origin,

@@ -6,10 +6,13 @@
 //! of another node. `erase.rs` erases the states of purged agents, and `backup.rs` serves backups.
 //! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
 //! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
-//! `own_points.rs` makes points without a copy.
+//! `own_points.rs` makes points without a copy. `checks.rs` reads files back, and `expiry.rs`
+//! deletes what an agent has left here.
 
 mod backup;
+mod checks;
 mod erase;
+mod expiry;
 mod files;
 mod freeing;
 mod growth;

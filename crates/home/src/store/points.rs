@@ -143,6 +143,9 @@ impl Work {
 
     /// Deletes the points of replaced HOMEs that are too old at `now`.
     fn delete_old_left(&mut self, now: SystemTime) -> Result<(), StoreError> {
+        if self.path(super::expiry::HELD).exists() {
+            return Ok(());
+        }
         for (at, name) in self.series(LEFT.prefix) {
             if now.duration_since(at).is_ok_and(|age| age > LEFT_TIME) {
                 self.delete_point(&name)?;

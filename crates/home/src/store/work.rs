@@ -7,7 +7,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{CopyLabel, HomeStore, labels, unless_missing};
+use super::{
+    CopyLabel, HomeStore,
+    checks::DIGESTS,
+    expiry::{SERVED, SUPERSEDED},
+    labels, unless_missing,
+};
 use crate::{StoreError, error::At, journal, trash::Trash, tree::Tree, writer::SUCCESSOR};
 
 /// Name of a directory that is not complete yet.
@@ -72,6 +77,11 @@ impl Work {
         }
         if !self.store.home.exists() {
             self.delete("home.json")?;
+            self.delete(DIGESTS)?;
+            self.delete(SERVED)?;
+            if !self.path("copy").exists() {
+                self.delete(SUPERSEDED)?;
+            }
         }
         Ok(())
     }

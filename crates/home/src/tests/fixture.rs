@@ -124,7 +124,14 @@ impl Fixture {
         let round = round?;
         self.base += u64::from(round.changed);
         let (base, entries, bytes) = (self.base, round.entries, round.bytes);
-        let end = Some(SyncEnd { base, entries, bytes, generation: 1, ..SyncEnd::default() });
+        let end = Some(SyncEnd {
+            base,
+            entries,
+            bytes,
+            generation: 1,
+            digest: Some(round.digest),
+            ..SyncEnd::default()
+        });
         messages.push(SyncResponse { end, ..SyncResponse::default() });
         Ok((round, messages))
     }
@@ -150,6 +157,7 @@ impl Fixture {
     pub(super) fn assert_equal(&self) {
         assert_same(&contents(&self.home), &contents(&self.copy()));
         assert_eq!(hard_links(&self.home), hard_links(&self.copy()));
+        assert_ne!(self.store.check_copy(&mut Default::default()).unwrap(), Some(false));
     }
 }
 

@@ -1,4 +1,5 @@
 mod archives;
+mod damage;
 mod descent;
 mod everything;
 mod fixture;

@@ -97,6 +97,9 @@ fn link(store: &HomeStore, agent: &AgentId) -> Result<Point, StoreError> {
     store.link_copy(&fleet.join(agent.agent.as_str()))
 }
 
+/// Longest wait for the repair of a damaged copy.
+const REPAIR_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The links for one snapshot, while the node makes them.
 struct Staging<'a> {
     host: &'a Host,
@@ -116,6 +119,7 @@ impl Staging<'_> {
         let homes = self.host.homes();
         let [home, copy] = homes.standings(agent, wanted.uid);
         let store = if copy > home {
+            self.check_copy(agent)?;
             homes.of(agent)
         } else if home.is_some() {
             self.mirrored.insert(agent.clone());
@@ -125,6 +129,22 @@ impl Staging<'_> {
             return Ok(None);
         };
         Ok(Some(link(&store, agent)?))
+    }
+
+    /// Fails if a copy is damaged, and a round does not repair it soon.
+    fn check_copy(&self, agent: &AgentId) -> Result<(), Box<dyn Error>> {
+        let homes = self.host.homes();
+        let is_damaged = || homes.finds_damage(agent, fleet_home::Pace::Full);
+        if is_damaged()? {
+            let round =
+                homes.update_now(agent, homes.copy(agent).map_or(0, |it| it.label.generation));
+            // The second check shows the result.
+            let _ = self.runtime.block_on(async { tokio::time::timeout(REPAIR_MAX, round).await });
+            if is_damaged()? {
+                return Err("its copy is damaged, and its HOME is out of reach".into());
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the mirrors that this backup did not need.

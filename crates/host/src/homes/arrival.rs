@@ -1,8 +1,8 @@
 //! Prepares the HOME of an agent before its first start on this node.
 //!
 //! 1. If the leader names a node with the HOME, fetch the changes from there into the copy here.
-//! 2. Make the copy the HOME, unless this node has a newer HOME. The replaced HOME stays as an
-//!    earlier state.
+//! 2. Read the copy back. Make it the HOME, unless this node has a newer HOME. The replaced HOME
+//!    stays as an earlier state.
 //! 3. Label the HOME with the agent's generation, so that later starts skip these steps.
 //!
 //! An agent whose HOME is missing does not start. The host reports that, and the leader chooses a
@@ -106,6 +106,23 @@ impl NodeHomes {
             Some(_) => Start::Copy,
             None => Start::with(home, copy, generation, has_run).expecting(assignment.expects_home),
         };
+        let is_damaged = || {
+            self.finds_damage_at_start(agent)
+                .map_err(|error| refused(format!("the copy of its HOME cannot be read: {error}")))
+        };
+        if start == Start::Copy && is_damaged()? {
+            if source.is_some() {
+                return Err(refused(
+                    "the copy of its HOME is damaged, and is fetched again".into(),
+                ));
+            }
+            if assignment.refuses_damage {
+                self.starts.note_missing(agent, label, SystemTime::now());
+                return Err(refused(
+                    "the copy of its HOME is damaged; the leader looks for another".into(),
+                ));
+            }
+        }
         let is_inherited = home.is_some_and(|home| home.owner != Owner::Present);
         let prepared = match start {
             Start::Lost => return Err(self.refuse_missing(agent, label, "this node")),

@@ -14,7 +14,7 @@ use fleet_proto::home::{
     home_copy_service_client::HomeCopyServiceClient, sync_request::Part,
 };
 use fleet_proto::host::HomeSource;
-use fleet_types::AgentId;
+use fleet_types::{AgentId, NodeId};
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -91,6 +91,8 @@ impl Remote<'_> {
             point: self.point.into(),
             runtime: self.runtime.into(),
             inherits: self.replaces_newer,
+            is_first: false,
+            refuses_damage: self.source.refuses_damage,
             takes_hard_links: abilities.takes_hard_links,
             takes_extended_attributes: abilities.takes_extended_attributes,
         }
@@ -166,9 +168,15 @@ impl NodeHomes {
         requests: Vec<Part>,
         mut take: impl FnMut(SyncResponse) -> Result<(), CopyError>,
     ) -> Result<(), CopyError> {
+        let channel = match requests.first() {
+            Some(Part::Start(start)) if start.is_first => self
+                .peers_of_first_copies
+                .channel(NodeId(remote.source.node_id), &remote.source.address)?,
+            _ => self.channel(remote.source)?,
+        };
         let requests = requests.into_iter().map(|part| SyncRequest { part: Some(part) });
-        let mut client = HomeCopyServiceClient::new(self.channel(remote.source)?)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client =
+            HomeCopyServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let call = client.sync(tokio_stream::iter(requests));
         let mut responses = wait(runtime, cancelled, call)?.into_inner();
         while let Some(response) = wait(runtime, cancelled, responses.message())? {
@@ -193,7 +201,9 @@ impl NodeHomes {
         let store = self.of(remote.agent).writing_for(purpose);
         let mut receiver = store.receive(remote.uid)?;
         let base = if builds_on_last { receiver.base() } else { 0 };
-        let mut requests = vec![Part::Start(remote.start(base, receiver.abilities()))];
+        let is_first = self.copy(remote.agent).is_none();
+        let mut requests =
+            vec![Part::Start(SyncStart { is_first, ..remote.start(base, receiver.abilities()) })];
         if base == 0 {
             receiver.known(&mut |known: KnownFiles| -> io::Result<()> {
                 requests.push(Part::Known(known));

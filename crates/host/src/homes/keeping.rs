@@ -165,6 +165,10 @@ impl NodeHomes {
         orders: Vec<KeptCopy>,
         is_here: impl Fn(&AgentId) -> bool,
     ) {
+        let urgent = orders.iter().filter(|it| it.is_urgent).flat_map(|it| &it.agent);
+        urgent
+            .flat_map(|key| parse_agent(&key.fleet, &key.agent))
+            .for_each(|id| self.check_ahead(id));
         let mut kept = self.kept.0.lock().expect("no holder panics");
         let mut wanted = BTreeSet::new();
         for mut order in orders {
@@ -264,7 +268,12 @@ impl Keeper {
                 let _ = asked.wait_for(|asked| *asked > answered).await;
             };
             // Wait in turn, so that copying takes only a few threads and little of the disk.
-            let update = homes.updates.run(awaited, move || {
+            let turns = if homes.copy(&self.agent).is_some() {
+                &homes.updates
+            } else {
+                &homes.first_copies
+            };
+            let update = turns.run(awaited, move || {
                 let next = self.update();
                 (self, next)
             });

@@ -15,10 +15,11 @@
 //! once, `writes.rs` does so after a write, and `peers.rs` has the connections to other nodes.
 //! `room.rs` frees room on the disk, and `marks.rs` marks agents during an operation.
 //! `quiet.rs` answers the calls of `resting.rs` on the node of the agent.
-//! `last_use.rs` remembers when each agent was last used.
+//! `last_use.rs` remembers when each agent was last used. `checking.rs` reads files back.
 
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
+mod checking;
 pub(crate) mod copying;
 pub(crate) mod demands;
 mod fleet_purging;

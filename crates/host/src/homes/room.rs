@@ -130,6 +130,7 @@ impl NodeHomes {
             stamp: findings.take_orders(orders, Instant::now()),
             refused,
             users: findings.users.clone(),
+            damage: self.damage(),
             home_bytes: findings
                 .measured
                 .iter()

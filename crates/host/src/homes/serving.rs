@@ -67,6 +67,7 @@ pub(crate) struct Serving {
     /// The HOMEs that this node has downloaded from a backup for workers.
     pub(crate) downloads: Mutex<BTreeMap<(AgentId, NodeId), PathBuf>>,
     pub(crate) rounds: Turns,
+    pub(crate) first_rounds: Turns,
     /// Agents whose HOMEs are being read, with the readers.
     reading: Mutex<BTreeMap<(AgentId, NodeId), RoundLock>>,
     /// Time until which earlier answers use the allowed bandwidth.
@@ -87,6 +88,7 @@ impl Serving {
             readers: Readers::default(),
             downloads: Mutex::default(),
             rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
+            first_rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
             reading: Mutex::default(),
             busy_until: Mutex::new(Instant::now()),
         }

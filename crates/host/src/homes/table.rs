@@ -11,14 +11,14 @@ use std::{
 use fleet_client::Identity;
 use fleet_home::{CopyLabel, HomeLabel, HomeStore, Homes, Origin, StoreError};
 use fleet_proto::{
-    convert::host::agent_key,
-    host::{HomeReport, HomeSource},
+    convert::host::{agent_key, parse_agent},
+    host::{AgentKey, HomeReport, HomeSource},
 };
 use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    backup_files::BackupFiles, demands::Demands, fleet_purging::FleetPurges,
+    backup_files::BackupFiles, checking::Checks, demands::Demands, fleet_purging::FleetPurges,
     histories::KnownHistories, keeping::KeptCopies, last_use::LastUses, marks::Marks, peers::Peers,
     purging::Purges, resting::RestingCopies, room::NodeRoom, serving::Serving, starts::Starts,
     turns::Turns,
@@ -29,8 +29,6 @@ const UPDATES_MAX: usize = 4;
 const LONG_UPDATES_MAX: usize = 12;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
-/// Time for which a copy stays after the leader has called the copy superseded.
-const SUPERSEDED_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// A complete copy, with the time at which it was last equal to its HOME.
 #[derive(Clone, Copy, Debug)]
@@ -57,8 +55,16 @@ pub(crate) struct NodeHomes {
     pub(crate) demands: Arc<Demands>,
     /// Identifies this boot of this node.
     boot: u64,
-    /// Copies that are superseded, with the time since which the leader says so.
-    superseded: Mutex<BTreeMap<AgentId, Instant>>,
+    /// The agents whose files here the leader calls superseded.
+    superseded: Mutex<BTreeSet<AgentId>>,
+    /// The agents whose lost messages may be here; none until the leader has named them.
+    with_losses: Mutex<Option<BTreeSet<AgentId>>>,
+    pub(super) checks: Checks,
+    /// First copies have connections and turns of their own, so that small updates overtake them.
+    pub(super) peers_of_first_copies: Peers,
+    pub(super) first_copies: Turns,
+    /// Pause between two readings of all files.
+    pub(crate) check_pause: Duration,
     /// Agents whose HOMEs an operator is replacing.
     replacing: Mutex<BTreeSet<AgentId>>,
     pub(crate) starts: Starts,
@@ -132,15 +138,21 @@ impl NodeHomes {
         node: NodeId,
         identity: Identity,
         pause: Duration,
+        check_pause: Duration,
     ) -> Self {
         let mut boot = DefaultHasher::new();
         (boot_id, node.0).hash(&mut boot);
         let store: Homes = Homes::new(root).in_cluster(&identity.cluster);
-        let peers: Arc<Peers> = Arc::new(Peers::new(identity));
+        let peers: Arc<Peers> = Arc::new(Peers::new(identity.clone()));
         let homes = Self {
             store,
             boot: boot.finish(),
             superseded: Mutex::default(),
+            with_losses: Mutex::default(),
+            checks: Checks::default(),
+            peers_of_first_copies: Peers::new(identity),
+            first_copies: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
+            check_pause,
             replacing: Mutex::default(),
             histories: KnownHistories::default(),
             purges: Purges::default(),
@@ -170,30 +182,43 @@ impl NodeHomes {
         homes
     }
 
-    /// Stores which copies the leader calls superseded now.
-    pub(crate) fn note_superseded(&self, agents: impl Iterator<Item = AgentId>) {
-        let mut superseded = self.superseded.lock().expect("no holder panics");
-        let since = |agent: AgentId| {
-            let since = superseded.get(&agent).copied().unwrap_or_else(Instant::now);
-            (agent, since)
+    /// Stores the leader's word on which files may expire.
+    pub(crate) fn note_superseded(&self, superseded: &[AgentKey], with_losses: &[AgentKey]) {
+        let parse = |keys: &[AgentKey]| {
+            keys.iter().filter_map(|key| parse_agent(&key.fleet, &key.agent).ok()).collect()
         };
-        *superseded = agents.map(since).collect();
+        *self.superseded.lock().expect("no holder panics") = parse(superseded);
+        *self.with_losses.lock().expect("no holder panics") = Some(parse(with_losses));
     }
 
-    /// Deletes copies that have been superseded for long, and earlier states that are too old. The
+    /// Returns the agents that have files here.
+    pub(crate) fn names(&self) -> Vec<AgentId> {
+        self.known.lock().expect("no holder panics").keys().cloned().collect()
+    }
+
+    /// Deletes files that have been superseded for long, and earlier states that are too old. The
     /// age of a copy does not count, because an old copy may be the last state of its HOME. This
     /// blocks.
-    pub(crate) fn clean(&self) {
-        let known = self.known.lock().expect("no holder panics").clone();
-        for agent in known.into_keys() {
-            let since = self.superseded.lock().expect("no holder panics").get(&agent).copied();
-            let is_old = since.is_some_and(|since| since.elapsed() >= SUPERSEDED_MAX);
+    pub(crate) fn clean(&self, is_here: impl Fn(&AgentId) -> bool) {
+        let with_losses = self.with_losses.lock().expect("no holder panics").clone();
+        for agent in self.names() {
             let store = self.of(&agent);
-            let cleaned = if is_old && !self.kept.contains(&agent) {
-                store.remove_copy()
-            } else {
-                store.update_points(SystemTime::now())
+            let is_unused = || {
+                let is_superseded =
+                    self.superseded.lock().expect("no holder panics").contains(&agent);
+                is_superseded && !self.kept.contains(&agent) && !is_here(&agent)
             };
+            let cleaned = with_losses
+                .iter()
+                .try_for_each(|all| store.hold_left(all.contains(&agent)))
+                .and_then(|()| {
+                    if is_unused() {
+                        store.note_superseded(SystemTime::now(), is_unused)
+                    } else {
+                        Ok(())
+                    }
+                })
+                .and_then(|()| store.update_points(SystemTime::now()));
             if let Err(error) = cleaned {
                 tracing::warn!(%agent, %error, "old copies of a HOME are not deleted");
             }
@@ -324,6 +349,7 @@ impl NodeHomes {
                     uid,
                     generation,
                     foreign_uid: origin.foreign_uid,
+                    is_damaged: self.is_home_damaged(agent),
                     is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
@@ -332,7 +358,7 @@ impl NodeHomes {
             }
             let problem = self.kept.problem(agent);
             if let Some(Copied { label, synced }) = copy {
-                reports.push(HomeReport {
+                let report = HomeReport {
                     agent: key,
                     uid: label.uid,
                     foreign_uid: label.origin.foreign_uid,
@@ -343,10 +369,11 @@ impl NodeHomes {
                     bytes: label.bytes,
                     problem,
                     left_out: self.kept.left_out(agent),
-                    uncopied_answers: None,
-                    is_written: false,
+                    is_damaged: label.is_damaged,
                     used_at_ms: self.last_uses.of(label.uid).unwrap_or(0),
-                });
+                    ..HomeReport::default()
+                };
+                reports.push(self.with_checks(agent, report));
             }
         }
         reports.extend(

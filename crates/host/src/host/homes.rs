@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fleet_home::{HomeLabel, Skip};
+use fleet_home::{HomeLabel, Pace, Skip};
 use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
@@ -97,9 +97,9 @@ impl Host {
                 homes.purge_fleets(request.fleet_purges, has_agents),
             )
         };
-        let superseded = request.superseded.iter();
-        homes
-            .note_superseded(superseded.filter_map(|key| parse_agent(&key.fleet, &key.agent).ok()));
+        if !request.is_undecided {
+            homes.note_superseded(&request.superseded, &request.with_losses);
+        }
         let histories = homes.histories.report(request.histories_version);
         Ok(SyncHomesResponse {
             room: homes.exchange_room(request.room.unwrap_or_default()),
@@ -219,6 +219,43 @@ impl Host {
                 }
             }
         });
+    }
+
+    /// Reads all copies and HOMEs back, slowly and again and again. Never returns.
+    pub(super) async fn read_back(self) {
+        let pause = self.homes().check_pause;
+        // A daemon that restarts every day must get to its first reading, too.
+        tokio::time::sleep(pause / 24).await;
+        loop {
+            for agent in self.homes().names() {
+                let host = self.clone();
+                let (done, ended) = tokio::sync::oneshot::channel::<()>();
+                // The end of the daemon would wait for a thread of the runtime.
+                let reading =
+                    std::thread::Builder::new().name("read-back".into()).spawn(move || {
+                        host.read_back_one(&agent);
+                        drop(done);
+                    });
+                if reading.is_ok() {
+                    ended.await.unwrap_or(());
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn read_back_one(&self, agent: &AgentId) {
+        let homes = self.homes();
+        let checked = match self.assigned(agent).filter(|_| homes.home_label(agent).is_some()) {
+            Some(it) => homes.check_home(
+                agent,
+                &self.skipped(it.spec.as_ref().map_or("", |spec| &spec.runtime)),
+            ),
+            None => homes.finds_damage(agent, Pace::Slow).map(drop),
+        };
+        if let Err(error) = checked {
+            tracing::warn!(%agent, %error, "the files of an agent were not read back");
+        }
     }
 
     /// Compares the HOMEs with the assignments that the previous daemon left. Notes which HOMEs are

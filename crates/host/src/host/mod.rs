@@ -112,6 +112,8 @@ pub struct HostOptions {
     pub log_bytes_max: u64,
     /// Shortest pause between two updates of a copy of a HOME.
     pub copy_pause: Duration,
+    /// Pause between two readings of all HOMEs and copies.
+    pub check_pause: Duration,
     /// Identifies the current boot of the machine.
     pub boot_id: String,
     /// Tools for the agents of each class, in the order of [`AgentClass::ALL`].
@@ -250,8 +252,18 @@ async fn open_homes(options: &HostOptions) -> NodeHomes {
     let identity = options.identity.clone();
     let node = options.node;
     let copy_pause = options.copy_pause;
-    let open =
-        move || NodeHomes::open(Path::new(HOMES), &data_dir, &boot_id, node, identity, copy_pause);
+    let check_pause = options.check_pause;
+    let open = move || {
+        NodeHomes::open(
+            Path::new(HOMES),
+            &data_dir,
+            &boot_id,
+            node,
+            identity,
+            copy_pause,
+            check_pause,
+        )
+    };
     tokio::task::spawn_blocking(open).await.expect("reading labels never panics")
 }
 
@@ -361,6 +373,7 @@ impl Host {
     /// Starts the tasks that serve all agents of the node.
     fn start_chores(&self) {
         self.watch_room();
+        tokio::spawn(self.clone().read_back());
         tokio::spawn(self.clone().remove_old_logs());
         tokio::spawn(self.clone().save_own_states());
         tokio::spawn(self.clone().share_processor());
@@ -389,7 +402,7 @@ impl Host {
                 log_cleanup::remove_old(&host.shared.logs, |agent| {
                     host.state.lock().expect("no holder panics").agents.contains_key(agent)
                 });
-                host.homes().clean();
+                host.homes().clean(|agent| host.assigned(agent).is_some());
             });
             if let Err(error) = removing.await {
                 tracing::warn!(%error, "cannot remove old logs and copies");

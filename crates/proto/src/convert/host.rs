@@ -58,6 +58,7 @@ pub fn assignment(
         is_separated: false,
         swap_beside_limit: None,
         parked_retry_ms: None,
+        refuses_damage: agent.writes().accepted != agent.generation,
         fleet: agent.id.fleet.to_string(),
         agent: agent.id.agent.to_string(),
         generation: agent.generation.0,

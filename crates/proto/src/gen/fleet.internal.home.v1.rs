@@ -165,6 +165,12 @@ pub struct SyncStart {
     /// node has no such state. Release 0.4.0 ignores the field.
     #[prost(uint64, optional, tag = "21")]
     pub generation_min: ::core::option::Option<u64>,
+    /// The caller has no copy yet, so the round must not delay the rounds of other copies.
+    #[prost(bool, tag = "30")]
+    pub is_first: bool,
+    /// If the node has only a copy, it reads that copy back, and serves no damaged one.
+    #[prost(bool, tag = "31")]
+    pub refuses_damage: bool,
 }
 impl ::prost::Name for SyncStart {
     const NAME: &'static str = "SyncStart";
@@ -450,6 +456,9 @@ pub struct SyncEnd {
     /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
     #[prost(uint64, tag = "22")]
     pub used_at_ms: u64,
+    /// Digest of all paths and contents that the copy has after this response; unset before 0.6.0.
+    #[prost(fixed64, optional, tag = "30")]
+    pub digest: ::core::option::Option<u64>,
 }
 impl ::prost::Name for SyncEnd {
     const NAME: &'static str = "SyncEnd";

@@ -1884,6 +1884,9 @@ pub struct Assignment {
     /// Pause before the agent is tried again if it is parked for crashes; unset for never.
     #[prost(uint64, optional, tag = "1200")]
     pub parked_retry_ms: ::core::option::Option<u64>,
+    /// The agent must not start with a damaged copy.
+    #[prost(bool, tag = "1201")]
+    pub refuses_damage: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -1942,6 +1945,9 @@ pub struct HomeSource {
     /// Absent if the agent may never have had a HOME.
     #[prost(uint64, optional, tag = "5")]
     pub generation_min: ::core::option::Option<u64>,
+    /// The value for `SyncStart.refuses_damage`.
+    #[prost(bool, tag = "6")]
+    pub refuses_damage: bool,
 }
 impl ::prost::Name for HomeSource {
     const NAME: &'static str = "HomeSource";
@@ -2713,6 +2719,9 @@ pub struct SyncHomesRequest {
     /// signed permissions are enough.
     #[prost(message, optional, tag = "170")]
     pub readers: ::core::option::Option<HomeReaders>,
+    /// Agents whose lost messages may be on this node, so that their replaced HOMEs must not expire.
+    #[prost(message, repeated, tag = "1200")]
+    pub with_losses: ::prost::alloc::vec::Vec<AgentKey>,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -2988,6 +2997,15 @@ pub struct HomeReport {
     /// The agent keeps writing to this HOME.
     #[prost(bool, tag = "1200")]
     pub is_written: bool,
+    /// The files differ from their stored digests.
+    #[prost(bool, tag = "1201")]
+    pub is_damaged: bool,
+    /// The node has read this copy back under its present generation, and has found it sound.
+    #[prost(bool, tag = "1202")]
+    pub is_checked: bool,
+    /// The node reads this copy back for a planned move.
+    #[prost(bool, tag = "1203")]
+    pub is_being_checked: bool,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";
@@ -3608,6 +3626,9 @@ pub struct DiskRoom {
     /// Random number that identifies this report.
     #[prost(uint64, tag = "9")]
     pub stamp: u64,
+    /// Describes the damage that the node has found on this disk within a week; empty for none.
+    #[prost(string, tag = "10")]
+    pub damage: ::prost::alloc::string::String,
 }
 impl ::prost::Name for DiskRoom {
     const NAME: &'static str = "DiskRoom";

@@ -88,6 +88,7 @@ impl Daemon {
             memory: self.memory_settings(),
             idle_after: Duration::from_millis(self.config.timers.idle_after_ms),
             copy_pause: Duration::from_millis(self.config.timers.home_copy_pause_ms),
+            check_pause: Duration::from_millis(self.config.timers.home_check_pause_ms),
             boot_id: boot_id(),
             classes: classes
                 .try_into()

@@ -8,7 +8,9 @@ use std::{
 
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{Assignment, HomeReaders, HomeReport, HomeSource, KeptCopy, SyncHomesRequest},
+    host::{
+        Assignment, HomeReaders, HomeReport, HomeSource, KeptCopy, MissingHome, SyncHomesRequest,
+    },
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
@@ -29,6 +31,8 @@ pub(crate) struct Files {
     is_final: bool,
     pub(crate) writes: BTreeSet<usize>,
     pub(crate) is_damaged: bool,
+    /// True once the node has read the damage, so that the next round repairs it.
+    is_damage_known: bool,
 }
 
 /// A copy that a daemon is to keep.
@@ -115,7 +119,7 @@ impl World {
                 kept.problem = "this node has a HOME that is as new";
                 return None;
             }
-            copy.is_damaged |= own.is_some_and(|it| it.is_damaged);
+            copy.is_damaged |= own.is_some_and(|it| it.is_damaged && !it.is_damage_known);
             files.insert(key.clone(), copy);
         }
         files.get(&key).and_then(|copy| Some((copy.generation, copy.copied_ms?)))
@@ -159,8 +163,20 @@ impl ScriptedHost {
         }
         let files = &mut self.world.homes().files;
         let from = source.map_or(node, |it| NodeId(it.node_id));
-        let mut found = files.get(&(from, id.clone())).cloned().unwrap_or_default();
-        found.is_damaged |= files.get(&key).is_some_and(|it| it.is_damaged);
+        if let Some(damaged) =
+            files.get_mut(&(from, id.clone())).filter(|it| it.is_damaged && order.refuses_damage)
+        {
+            damaged.is_damage_known = true;
+            let missing = MissingHome {
+                agent: Some(agent_key(id)),
+                uid: order.uid,
+                generation: order.generation,
+                idle_ms: 0,
+            };
+            self.state().missing.insert(id.clone(), missing);
+            return Err("the copy of its HOME is damaged");
+        }
+        let found = files.get(&(from, id.clone())).cloned().unwrap_or_default();
         files.insert(
             key,
             Files {
@@ -177,6 +193,13 @@ impl ScriptedHost {
     /// Updates a copy, and returns its generation; none without an order or a source that answers.
     pub(super) fn update_copy(&self, id: &AgentId) -> Option<u64> {
         Some(self.world.update_copy(self.me.node, id)?.0)
+    }
+
+    /// Reads all copies on this node back.
+    pub(crate) fn read_back(&self) {
+        for (key, files) in &mut self.world.homes().files {
+            files.is_damage_known |= key.0 == self.me.node && files.is_damaged;
+        }
     }
 
     /// Updates all copies that this node keeps.
@@ -240,6 +263,7 @@ impl ScriptedHost {
                 generation: files.generation,
                 is_copy,
                 r#final: files.is_final,
+                is_damaged: files.is_damage_known,
                 age_ms: files.copied_ms.map_or(0, |at_ms| clock::raw_ms().saturating_sub(at_ms)),
                 problem: homes.kept.get(key).filter(|_| is_copy).map_or("", |it| it.problem).into(),
                 uncopied_answers: self.demands.exceptions(&(key.1.clone(), files.generation)),

@@ -76,6 +76,8 @@ struct State {
     /// The agents that are ready.
     ready: BTreeMap<AgentId, Process>,
     attempts: BTreeMap<AgentId, Attempt>,
+    /// The HOMEs with which agents could not start.
+    missing: BTreeMap<AgentId, fleet_proto::host::MissingHome>,
     /// The latest process id. Each epoch uses the same ids again, as after a reboot.
     last_pid: u32,
     nodes: Option<Nodes>,

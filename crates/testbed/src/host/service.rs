@@ -73,8 +73,10 @@ impl AgentHostService for ScriptedHost {
         self.erase_purged(&request);
         self.keep_copies(&request);
         self.update_copies();
+        let missing = self.state().missing.values().cloned().collect();
         Ok(Response::new(SyncHomesResponse {
             purged: request.purges,
+            missing,
             homes: self.report_homes(),
             purged_fleets: request.fleet_purges,
             ..Default::default()

@@ -27,6 +27,9 @@ use crate::{
 /// Time by which the founding has ended.
 const FOUNDED: Duration = Duration::from_secs(60);
 
+/// Rounds of the copies between two readings of their files, as with `home_check_pause_ms` of 2 min.
+const ROUNDS_PER_CHECK: u32 = 60;
+
 /// The data directories of a cluster that has fleets, and is switched off.
 pub(super) struct Founding {
     folder: TempDir,
@@ -62,7 +65,10 @@ async fn boot(stage: Arc<Stage>, me: NodeFile, data: DataDir, listener: Client) 
     let daemon =
         Box::pin(Embedded::start(settings(&data), host.services())).await.expect("a daemon");
     tokio::spawn(host.clone().hold_lease(identity));
-    while !stage.notes().closing.contains(&node) {
+    for round in (1_u32..).take_while(|_| !stage.notes().closing.contains(&node)) {
+        if round.is_multiple_of(ROUNDS_PER_CHECK) {
+            host.read_back();
+        }
         host.update_copies();
         sleep(Duration::from_secs(2)).await;
     }

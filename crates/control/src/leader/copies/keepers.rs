@@ -286,7 +286,12 @@ pub fn home_source(
     let generation = agent.generation.0;
     let permission = Permission { agent: &agent.id, uid: agent.uid, generation, reader };
     let generation_min = fleet_core::scheduler::homes::generation_min(agent, reader);
-    Some(HomeSource { generation_min, ..permit(state, secret, source, &permission)? })
+    let refuses_damage = agent.writes().accepted != agent.generation;
+    Some(HomeSource {
+        generation_min,
+        refuses_damage,
+        ..permit(state, secret, source, &permission)?
+    })
 }
 
 /// Returns the message that carries a permission to read a HOME on the node `source`.
@@ -302,6 +307,7 @@ pub(super) fn permit(
         address: state.nodes().get(&source)?.address.api.clone(),
         generation,
         generation_min: None,
+        refuses_damage: true,
         permission: permission.sign(&permission::key(secret, source)),
     })
 }

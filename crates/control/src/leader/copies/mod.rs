@@ -105,13 +105,16 @@ struct Reported {
     /// Set if another node has lost HOMEs since the report.
     is_outdated: bool,
     homes: BTreeMap<AgentId, Vec<HomeReport>>,
+    /// The damaged HOMEs, with their generations.
+    damaged: Vec<(AgentId, u64)>,
 }
 
 impl Reported {
     /// Returns the facts that stay the same from one round of a copy to the next.
-    fn outline(&self) -> impl Iterator<Item = (&AgentId, u32, u64, [bool; 3])> {
+    fn outline(&self) -> impl Iterator<Item = (&AgentId, u32, u64, [bool; 4])> {
         self.homes.iter().flat_map(|(id, reports)| {
-            let flags = |it: &HomeReport| [it.is_copy, it.r#final, it.problem.is_empty()];
+            let flags =
+                |it: &HomeReport| [it.is_copy, it.r#final, it.problem.is_empty(), it.is_damaged];
             reports.iter().map(move |it| (id, it.uid, it.generation, flags(it)))
         })
     }
@@ -141,6 +144,8 @@ struct Inner {
     keepers: BTreeMap<NodeId, Keepers>,
     readers: readers::Readers,
     timers: Timers,
+    /// The agents with a loss, each after the node that may have the lost messages.
+    losses: Vec<(NodeId, AgentId)>,
     /// Copies for planned moves, by agent and next node.
     wishes: BTreeMap<(AgentId, NodeId), Wish>,
     /// Drained nodes, each with the time at which this leader first saw the drain.
@@ -267,13 +272,27 @@ impl Copies {
     /// Stores the report of a host. Returns whether more than ages and sizes has changed.
     pub(super) fn report(&self, node: NodeId, reports: Vec<HomeReport>) -> bool {
         let mut homes: BTreeMap<AgentId, Vec<HomeReport>> = BTreeMap::new();
-        for report in reports {
+        for mut report in reports {
+            if report.is_copy && report.is_damaged {
+                // No rule allows a copy of this age, so only an operator can accept it.
+                report.age_ms = clock::now().0;
+                report.r#final = false;
+                report.problem = "the copy is damaged".into();
+            }
             let key = report.agent.clone().unwrap_or_default();
             if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {
                 homes.entry(agent).or_default().push(report);
             }
         }
-        let reported = Reported { at: Instant::now(), is_outdated: false, homes };
+        let damaged = homes
+            .iter()
+            .filter_map(|(id, all)| {
+                all.iter()
+                    .find(|it| it.is_damaged && !it.is_copy)
+                    .map(|it| (id.clone(), it.generation))
+            })
+            .collect();
+        let reported = Reported { at: Instant::now(), damaged, is_outdated: false, homes };
         let mut inner = self.inner();
         let last = inner.hosts.remove(&node);
         let is_news = last.as_ref().is_none_or(|last| last.outline().ne(reported.outline()));
@@ -371,8 +390,24 @@ impl Copies {
         homes
     }
 
-    /// Returns the agents whose copies on `node` nobody needs, because the agent's HOME and a
-    /// current copy are on two other nodes.
+    /// Returns the agents whose lost messages may be on `node`.
+    pub(super) fn with_losses(&self, node: NodeId) -> Vec<AgentKey> {
+        self.inner().losses.iter().filter(|it| it.0 == node).map(|it| agent_key(&it.1)).collect()
+    }
+
+    /// Returns the agents whose HOMEs have damaged files on their present nodes.
+    pub fn with_damaged_homes<'a>(&self, state: &'a State) -> Vec<&'a Agent> {
+        let inner = self.inner();
+        let damaged = inner.hosts.values().flat_map(|host| &host.damaged);
+        damaged
+            .filter_map(|(id, generation)| {
+                state.agent(id).filter(|it| it.generation.0 == *generation)
+            })
+            .collect()
+    }
+
+    /// Returns the agents whose files on `node` nobody needs, because the agent's HOME and a current,
+    /// checked copy are on two other nodes.
     pub(super) fn superseded(&self, state: &State, node: NodeId) -> Vec<AgentKey> {
         let inner = self.inner();
         let is_superseded = |id: &&AgentId| {
@@ -384,14 +419,18 @@ impl Copies {
             };
             let has = |is_copy| {
                 let mut newer = found.iter().filter(is_newer);
-                newer.any(|it| it.report.is_copy == is_copy && it.age_ms <= BEHIND_MS)
+                newer.any(|it| {
+                    it.report.is_copy == is_copy
+                        && it.age_ms <= BEHIND_MS
+                        && !it.report.is_damaged
+                        && (it.report.is_checked || !is_copy)
+                })
             };
-            has(false) && has(true)
+            has(false) && has(true) && agent.writes().loss.is_none()
         };
         let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
-        let copies = homes.filter(|(_, reports)| reports.iter().any(|report| report.is_copy));
-        let on_three_nodes =
-            copies.map(|(id, _)| id).filter(|id| inner.with_files.of(id).len() > 2);
+
+        let on_three_nodes = homes.map(|(id, _)| id).filter(|id| inner.with_files.of(id).len() > 2);
         on_three_nodes.filter(is_superseded).map(agent_key).collect()
     }
 

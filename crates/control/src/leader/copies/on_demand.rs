@@ -72,8 +72,10 @@ impl Inner {
         let now: Timestamp = clock::now();
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
         let mut arrivals = Arrivals::None;
+        self.losses.clear();
         self.arriving.clear();
         for agent in state.agents().values() {
+            self.losses.extend(agent.writes().loss.map(|(node, _)| (node, agent.id.clone())));
             let awaited = agent.placement.as_ref().filter(|_| !self.has_arrived(agent));
             let Some(placement) = awaited else { continue };
             self.arriving.entry(placement.node).or_default().push(agent.id.clone());

@@ -79,6 +79,7 @@ impl Wish {
     fn is_met_by(&self, Found { report, age_ms, .. }: &Found) -> bool {
         let is_current: bool = report.generation == self.generation.0
             && report.problem.is_empty()
+            && !report.is_being_checked
             && self.rounds.is_current(self.waited_ms(), *age_ms);
         let is_too_busy: bool =
             self.first.elapsed() >= BUSY_MAX && SourceError::ends_with_stop(&report.problem);

@@ -302,6 +302,7 @@ impl Session {
             is_undecided: keepers.is_none() && purges.is_empty() && fleet_purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
+            with_losses: copies.with_losses(self.node),
             room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,
             fleet_purges,

@@ -96,6 +96,14 @@ fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
         && node.is_some_and(|it| check_policy(state, it).is_ok())
 }
 
+/// Returns the move of an agent with a damaged HOME to its keeper, if the rules allow that move.
+pub fn to_keeper(state: &State, agent: &Agent, keeper: NodeId) -> Option<Eviction> {
+    check_policy(state, state.nodes().get(&agent.placement.as_ref()?.node)?).ok()?;
+    let may_go = is_movable(agent)
+        && Planner::beside_moves(state).take_if_serves(keeper, &agent.id.fleet, &agent.spec);
+    may_go.then(|| eviction(agent, Some(keeper)))
+}
+
 fn choose(
     planner: &mut Planner<'_>,
     facts: &Facts<'_>,
