@@ -22,7 +22,7 @@ fn with_keeper(profile: &str, role: &str) -> Cluster {
 }
 
 fn with_keeper_on(hosts: Cluster, profile: &str, role: &str) -> Cluster {
-    let cluster = hosts.timers("home_copy_pause_ms = 10000");
+    let cluster = hosts.timers("home_copy_pause_ms = 10000, uncopied_wait_ms = 6000");
     let made = rcgen::generate_simple_self_signed(["example.com".to_owned()]).unwrap();
     let pem = cluster.shared().join("both.pem");
     fs::write(&pem, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
@@ -171,5 +171,11 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
     };
     until(30, "the exception", || names(&cluster, "that only its own node had"));
     cluster.power_off(2);
+    until(30, "the wait", || (cluster.agent("f/hook")["waitsForHome"] == true).then_some(()));
     until(30, "the loss", || names(&cluster, "f/hook may have lost messages"));
+    cluster.end(1, "TERM");
+    cluster.start(1);
+    until(30, "the loss in the next term", || names(&cluster, "f/hook may have lost messages"));
+    cluster.ok(&["agent", "home", "dismiss", "--all"]);
+    assert_eq!(names(&cluster, "may have lost"), None);
 }

@@ -62,6 +62,7 @@ mod network;
 mod notifications;
 mod openclaw;
 mod openclaw_freezes;
+mod outcomes;
 mod overview;
 mod owners;
 mod page;

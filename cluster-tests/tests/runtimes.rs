@@ -167,6 +167,25 @@ fn an_agent_that_its_last_run_blocks_is_tried_until_it_starts() {
 }
 
 #[test]
+fn a_parked_agent_is_tried_again_once_the_cluster_allows_that() {
+    let more = "[probe]\nkind = \"none\"\n[policy]\ncrashes_max = 2\nbackoff_min_ms = 10\n";
+    let cluster = host("while [ ! -e outage ]; do sleep 0.3; done; exit 1", more)
+        .timers("parked_retry_ms = 1000");
+    cluster.configure(1, &format!("runtime_dirs = [{:?}]\n", cluster.folder(1, RUNTIMES)));
+    let cluster = with_agent(cluster);
+    cluster.wait_ready("f/a", 1, 30);
+    cluster.ok(&["failover", "--retry-parked", "off"]);
+    let outage = cluster.folder(1, "fleets/f/a/outage");
+    fs::write(&outage, "").unwrap();
+    until(30, "the setting in the problem", || {
+        cluster.status()?.problems.into_iter().find(|it| it.action.contains("--retry-parked on"))
+    });
+    fs::remove_file(outage).unwrap();
+    cluster.ok(&["failover", "--retry-parked", "on"]);
+    until(40, "the recovery", || (cluster.agent("f/a")["state"] == "STATE_READY").then_some(()));
+}
+
+#[test]
 fn an_agent_that_hears_of_another_copy_is_reported_with_both_placements() {
     let talk = "echo a session elsewhere; exec sleep infinity";
     let more = "double_run = [\"session elsewhere\"]\n[probe]\nkind = \"none\"\n";

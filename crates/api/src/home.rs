@@ -123,7 +123,12 @@ impl Api {
         let Some((node, current)) = known.best_for(state, &agent.id) else {
             return "an empty HOME".into();
         };
+        let is_damaged =
+            self.copies.of(agent).iter().any(|it| it.node == node && it.report.is_damaged);
         let node = node_name(state, node);
+        if is_damaged {
+            return format!("the damaged copy on {node}, in which some files are wrong or missing");
+        }
         if current == Timestamp(0) {
             return format!("the earlier HOME on {node}, whose age is unknown");
         }

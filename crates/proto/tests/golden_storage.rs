@@ -25,6 +25,8 @@ mod compatibility;
 mod healing;
 #[path = "golden_storage/hosting.rs"]
 mod hosting;
+#[path = "golden_storage/outcomes.rs"]
+mod outcomes;
 #[path = "golden_storage/replacements.rs"]
 mod replacements;
 #[path = "golden_storage/reseal.rs"]
@@ -501,6 +503,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(bills::changed_record())
         .chain(separation::changed_record())
         .chain(healing::changed_records())
+        .chain(outcomes::changed_records())
         .chain(replacements::changed_record())
         .chain(team::fleet_without_repeats())
         .chain(compatibility::changed_record())
@@ -524,6 +527,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain([(0, routes::operation()), (1, routes::plain_operation())]);
     let all = all.chain([(0, bots::operation()), (1, bots::forgetting())]);
     let all = all.chain([(0, setup::operation())]);
+    let all = all.chain(outcomes::operations().into_iter().enumerate());
     let all = all.chain(healing::operations().into_iter().enumerate());
     let all = all.chain(hosting::operations().into_iter().enumerate());
     let all = all.chain(replacements::operations().into_iter().enumerate());
@@ -621,6 +625,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(hosting::operations())
         .chain(separation::operations())
         .chain(healing::operations())
+        .chain(outcomes::operations())
         .chain(replacements::operations())
         .chain(compatibility::operations())
         .chain(bounds::operations())
@@ -720,6 +725,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(allowed_hosts::operations())
             .chain([setup::operation()])
             .chain(healing::operations())
+            .chain(outcomes::operations())
             .chain(replacements::operations())
             .chain(compatibility::operations())
             .chain(reseal::operations())
@@ -733,8 +739,12 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
                 if it.grant.role == core::model::GrantRole::Owner);
             let is_sick =
                 matches!(&operation, Op::EvictAgents(it) if it.cause == core::Cause::SickNode);
-            let is_unreadable =
-                has_unknown_fields(&read) || (is_owner && *rules < 10) || (is_sick && *rules < 11);
+            let is_failure =
+                matches!(&operation, Op::EvictAgents(it) if it.cause == core::Cause::Failure);
+            let is_unreadable = (is_failure && *rules < 12)
+                || has_unknown_fields(&read)
+                || (is_owner && *rules < 10)
+                || (is_sick && *rules < 11);
             assert_eq!(is_refused, is_unreadable, "rules {rules}: {operation:?}");
         }
     }

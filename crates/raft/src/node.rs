@@ -99,10 +99,7 @@ impl Node {
         snapshot::remove_unfinished(&snapshots)?;
         snapshot::remove_damaged(&snapshots)?;
         let store = Store::open(&options.dir.join("db"))?;
-        let explain = |error: OpenError| match crate::store::find_corruption(&options.dir) {
-            Some(damage) => OpenError::Damaged { path: options.dir.join("db"), damage },
-            None => error,
-        };
+        let explain = |error: OpenError| crate::store::name_damage(&options.dir, error);
         let mut log =
             LogStore::open(store.clone(), &options.acknowledged, options.id.0).map_err(explain)?;
         log.syncs_inline = threads == Threads::Shared;

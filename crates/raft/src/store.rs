@@ -69,7 +69,13 @@ pub fn find_damage(raft_dir: &Path) -> Option<String> {
     find_corruption(raft_dir).map(rocksdb::Error::into_string)
 }
 
-pub(crate) fn find_corruption(raft_dir: &Path) -> Option<rocksdb::Error> {
+/// Replaces an error of reading by the damage behind it, whose message has the way out.
+pub(crate) fn name_damage(raft_dir: &Path, error: OpenError) -> OpenError {
+    find_corruption(raft_dir)
+        .map_or(error, |damage| OpenError::Damaged { path: raft_dir.join("db"), damage })
+}
+
+fn find_corruption(raft_dir: &Path) -> Option<rocksdb::Error> {
     let dir = &raft_dir.join("db");
     let look = || {
         let mut options = Options::default();

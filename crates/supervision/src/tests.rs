@@ -63,6 +63,42 @@ fn an_agent_over_its_limit_is_killed_at_once_and_parked() {
 }
 
 #[test]
+fn only_an_agent_that_is_parked_for_crashes_is_tried_again_and_counts_as_parked_until_it_lasts() {
+    let parked = |end: Event| {
+        let mut life = started();
+        life.follow(Policy { crashes_max: 1, ..policy() });
+        life.on(end, 3, 0);
+        life.on(Event::Emptied, 3, 0);
+        assert_eq!((life.state(), life.deadline()), (State::CrashLooping, None));
+        let mut life = Life::resume(policy(), life.past());
+        life.retry_after(Some(1_000_000), 4);
+        life
+    };
+    assert_eq!(parked(Event::Exited(Exit::Code(64))).deadline(), None);
+    assert_eq!(parked(Event::OverLimit { why: "full".into() }).deadline(), None);
+    let mut life = parked(Event::Exited(Exit::Code(1)));
+    let reason = life.past().parked;
+    for is_cured in [false, true] {
+        let now_ms = life.deadline().unwrap();
+        for event in [Event::Time, Event::Permit, Event::Launched, Event::ProbeOk] {
+            life.on(event, now_ms, 0);
+            assert_eq!(life.retried(), reason.as_deref());
+            assert!(!life.comes_again());
+        }
+        if !is_cured {
+            life.on(Event::Exited(Exit::Code(1)), now_ms, 0);
+            life.on(Event::Emptied, now_ms, 0);
+            assert_eq!(
+                (life.state(), life.deadline()),
+                (State::CrashLooping, Some(now_ms + 1_000_000))
+            );
+        }
+    }
+    life.on(Event::Time, life.deadline().unwrap(), 0);
+    assert_eq!((life.state(), life.past().parked), (State::Ready, None));
+}
+
+#[test]
 fn a_stuck_agent_is_restarted() {
     let mut life = started();
     life.on(Event::ProbeOk, 3, 0);

@@ -27,7 +27,7 @@ use crate::{
     http::Server,
     node::Node,
     ports::Ports,
-    script::{Message, Outcome, Script},
+    script::{Defect, Message, Outcome, Script},
     time::{run_paused, within},
 };
 
@@ -168,6 +168,11 @@ impl Testbed {
     /// Lets the host report that an agent does `work`, or is idle if the text is empty.
     pub fn set_work(&self, agent: &str, work: &str) {
         self.with_script(agent, |it| it.work = work.into());
+    }
+
+    /// Lets an agent fail on the node `n{number}`, from its next start there on.
+    pub fn set_defect(&self, agent: &str, number: usize, defect: Defect) {
+        self.with_script(agent, |it| it.defects.insert(self.node(number).id, defect));
     }
 
     /// Stalls the copies of an agent's HOME on the node `n{number}`, or on no node.

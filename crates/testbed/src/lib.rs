@@ -33,5 +33,5 @@ pub use calls::{agent_name, agent_request, task_request};
 pub use cluster::{Testbed, run, run_with};
 pub use host::Sickness;
 pub use node::Node;
-pub use script::{Message, Outcome};
+pub use script::{Defect, Message, Outcome};
 pub use time::{jump, skip_calendar, within};

@@ -38,7 +38,7 @@ pub enum Outcome {
 
 /// The way in which an agent fails on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Defect {
+pub enum Defect {
     /// The process ends, as with a damaged library.
     Crash,
     /// The process is ready, and its channel fails.

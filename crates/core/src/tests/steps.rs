@@ -67,6 +67,8 @@ pub(super) enum Step {
     LoseHome { agent: usize },
     ShutDown { agent: usize },
     Health { node: usize, is_closed: bool },
+    Ban { node: usize, agent: usize },
+    Writes { agent: usize },
     Purge { agent: usize },
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
@@ -145,6 +147,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
         1 => any::<usize>().prop_map(|agent| Step::ShutDown { agent }),
         1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
+        1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Ban { node, agent }),
+        1 => any::<usize>().prop_map(|agent| Step::Writes { agent }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
@@ -382,6 +386,24 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::HoldNode(HoldNode { node: node.id, change })
         }
         Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
+        Step::Ban { node: n, agent: a } => {
+            let agent = state.agent(&agent(a)?)?;
+            let ban =
+                model::Ban { kind: model::AgentKind::of(&agent.id.fleet, &agent.spec), until: NOW };
+            Operation::SetBans(commands::SetBans { node: node(n)?.id, bans: vec![ban] })
+        }
+        Step::Writes { agent: n } => {
+            let agent = state.agent(&agent(n)?)?;
+            let note = if agent.writes().are_uncopied {
+                commands::WritesNote::Copied
+            } else {
+                commands::WritesNote::Uncopied
+            };
+            Operation::NoteWrites(commands::NoteWrites {
+                agents: vec![(agent.id.clone(), agent.generation)],
+                note,
+            })
+        }
         Step::Health { node: n, is_closed } => {
             let standing =
                 if is_closed { model::Standing::Closed } else { model::Standing::Trusted };

@@ -39,6 +39,7 @@ mod old_clients;
 mod outages;
 mod owners;
 mod queues;
+mod relocation;
 mod routes;
 mod schedules;
 mod sealing_key;

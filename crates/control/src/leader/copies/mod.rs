@@ -417,7 +417,7 @@ impl Copies {
                 let is_current = found.report.generation == agent.generation.0;
                 found.node != node && is_up(state, found.node) && is_current
             };
-            let has = |is_copy| {
+            let has = |is_copy: bool| {
                 let mut newer = found.iter().filter(is_newer);
                 newer.any(|it| {
                     it.report.is_copy == is_copy

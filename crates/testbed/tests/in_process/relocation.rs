@@ -1,0 +1,63 @@
+//! Failing agents move, but only a few. The random worlds show that they end up serving.
+
+use std::time::Duration;
+
+use fleet_proto::v1::{Role, UncordonNodeRequest, node_service_client::NodeServiceClient};
+use fleet_runtime::Config;
+use fleet_testbed::{Defect, Testbed, run_with};
+use tokio::time::sleep;
+
+const AGENTS: [&str; 10] = ["f/a", "f/b", "f/c", "f/d", "f/e", "f/f", "f/g", "f/h", "f/i", "f/j"];
+
+fn impatient(config: &mut Config) {
+    config.timers.failing_after_ms = 12_000;
+    config.timers.balance_calm_leases = 1;
+}
+
+async fn count_moved(bed: &Testbed) -> usize {
+    let mut moved = 0;
+    for agent in AGENTS {
+        moved += usize::from(bed.get_agent(agent).await.former_placement.is_some());
+    }
+    moved
+}
+
+#[test]
+fn the_balance_takes_a_failed_move_back_and_sends_no_more_of_that_kind() {
+    run_with(impatient, async |bed| {
+        bed.create_fleet("f").await;
+        for agent in AGENTS {
+            bed.create_agent(agent).await;
+        }
+        bed.join(Role::Worker).await;
+        for agent in AGENTS {
+            bed.set_defect(agent, 2, Defect::Channel);
+        }
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(bed.get_node(2).await.agents, 0);
+        assert!((1..=4).contains(&count_moved(bed).await));
+        assert_eq!(bed.problem("NODE_FAILS_AGENTS").await.unwrap().subject, bed.node(2).name());
+        assert_eq!(bed.create_agent("f/new").await, 1);
+        bed.create_fleet("other").await;
+        assert_eq!(bed.create_agent("other/a").await, 2);
+
+        let request = UncordonNodeRequest { name: bed.node(2).name(), ..Default::default() };
+        NodeServiceClient::new(bed.admin()).uncordon_node(request).await.unwrap();
+        assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+    });
+}
+
+#[test]
+fn an_outage_of_a_service_moves_three_agents_and_blames_no_node() {
+    run_with(impatient, async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        for agent in AGENTS {
+            (1..=2).for_each(|node| bed.set_defect(agent, node, Defect::Channel));
+            bed.create_agent(agent).await;
+        }
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(count_moved(bed).await, 3);
+        assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+    });
+}
