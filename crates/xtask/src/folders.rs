@@ -27,6 +27,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "rejection",
             "model",
             "constraints",
+            "restrictions",
             "capacity",
             "index",
             "state",
