@@ -43,7 +43,10 @@ fn counts(places: &[Place]) -> [[usize; 3]; 2] {
 /// Cuts the power of a host, and waits until its agents are ready where `plan-loss` has said.
 fn lose(cluster: &mut Cluster, host: u32) {
     until(90, "a copy of each agent", || places(cluster));
-    let plan = cluster.json(&["node", "plan-loss", &format!("n{host}")]);
+    let plan = until(30, "the reports of all nodes", || {
+        let plan = cluster.json(&["node", "plan-loss", &format!("n{host}")]);
+        (!plan.to_string().contains("ask again")).then_some(plan)
+    });
     cluster.power_off(host);
     let agents = until(90, "the failover", || {
         let agents = cluster.agents()?;
