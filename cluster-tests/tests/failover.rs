@@ -202,10 +202,10 @@ fn a_node_that_reaches_any_member_keeps_its_agents() {
     });
     let agent = cluster.agent(&name);
     assert_eq!((host_of(&agent), &agent["generation"]), (apart, &"1".into()), "{agent}");
-    until(30, "the leader to say whom it cannot call", || {
-        let status = cluster.cli(&["status"]).out;
-        let named = status.lines().find(|line| line.contains("NODE_UNREACHABLE"))?;
-        named.contains(&format!("(n{apart})")).then_some(())
+    until(30, "the lead on the third node, and the link in `status`", || {
+        let link = cluster.status()?.problems.into_iter().find(|it| it.reason == "PORT_BLOCKED")?;
+        (link.message.contains(&format!("(n{apart})")) && cluster.leader() == 6 - leader - apart)
+            .then_some(())
     });
     never_twice(&cluster);
 }

@@ -110,7 +110,7 @@ impl Api {
             ))
             .chain(self.authority.ends().and_then(|ends| problems::of_certificates(ends, now)))
             .chain(super::status::disk_problems::of_nodes(state, &self.copies))
-            .chain(super::status::damage::of_nodes(state, &self.copies))
+            .chain(super::status::disk_problems::of_damaged_disks(state, &self.copies))
             .chain(problems::of_grants(state, now))
             .chain(crate::status::domain_problems::find(&self.show_domain(state), now))
             .chain(
@@ -139,7 +139,7 @@ impl Api {
             .into_iter()
             .chain(problems::of_stalled_changes(&self.observed, caller))
             .chain(super::status::disk_problems::of_homes(&self.copies, caller))
-            .chain(super::status::damage::of_homes(state, &self.copies, caller))
+            .chain(super::status::disk_problems::of_damaged_homes(state, &self.copies, caller))
             .chain(problems::of_copies(&lagging))
             .chain(crate::status::route_problems::find(state, &self.meters, caller))
             .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))

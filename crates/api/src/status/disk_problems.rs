@@ -1,12 +1,12 @@
-//! Finds the problems about the room on disks.
+//! Finds the problems about the room on disks, and about damage.
 
 use fleet_control::{auth::caller::Caller, leader::copies::Copies};
-use fleet_core::{Node, NodeReport, NodeStatus, State};
+use fleet_core::{Agent, Node, NodeReport, NodeStatus, State};
 use fleet_proto::{host::DiskRoom, resource, v1::Problem};
 use fleet_types::{AgentId, units::rounded_size};
 
 use super::{
-    problems::{about_node, problem},
+    problems::{about, about_node, problem},
     remedies::remedy,
 };
 
@@ -54,4 +54,34 @@ pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
         Problem { subject: resource::agent(&agent), ..problem("HOME_NO_ROOM", message, action) }
     };
     copies.too_large().into_iter().filter(|(id, _)| caller.sees(&id.fleet)).map(of_agent).collect()
+}
+
+/// Names the disks on which nodes have found damage.
+pub(crate) fn of_damaged_disks(state: &State, copies: &Copies) -> Vec<Problem> {
+    let of_node = |Node { id, name, .. }: &Node| {
+        let damage = copies.room_of(*id).map(|it| it.damage).filter(|it| !it.is_empty())?;
+        let action = "the cluster repairs the files from their sound side; check that disk with \
+                      `smartctl -a` and `journalctl -k`; a restart of the daemon ends this problem";
+        Some(about_node(
+            *id,
+            problem("NODE_DISK_DAMAGE", format!("node {id} ({name}) {damage}"), action),
+        ))
+    };
+    state.nodes().values().filter_map(of_node).collect()
+}
+
+/// Names the HOMEs that have damaged files.
+pub(crate) fn of_damaged_homes(state: &State, copies: &Copies, caller: &Caller) -> Vec<Problem> {
+    let of_agent = |Agent { id, .. }: &Agent| {
+        let message = format!("agent {id}: a file in its HOME has changed without a write");
+        let action = "a move to its keeper brings the sound file back; if the agent stays, use \
+                      `fleet-cluster agent move`, or `fleet-cluster agent home restore`";
+        about(resource::agent(id), problem("HOME_DAMAGED", message, action))
+    };
+    copies
+        .with_damaged_homes(state)
+        .into_iter()
+        .filter(|it| caller.sees(&it.id.fleet))
+        .map(of_agent)
+        .collect()
 }

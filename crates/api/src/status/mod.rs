@@ -18,7 +18,6 @@
 mod absences;
 pub(crate) mod agent_counts;
 mod budget_problems;
-pub(crate) mod damage;
 pub(crate) mod disk_problems;
 pub(crate) mod domain_problems;
 pub(crate) mod listing;

@@ -15,7 +15,7 @@ use fleet_core::{
     model::{Backups, ConditionKind, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
-        pending::{waits_for, waits_for_its_node},
+        pending::{waits_for, waits_for_home, waits_for_its_node},
     },
 };
 use fleet_proto::{
@@ -559,7 +559,13 @@ fn agent_problem(
         && let Some(reason) = waits_for(state, agent)
     {
         let message = format!("agent {} waits: {}", agent.id, pending(reason, &agent.spec));
-        let action = "`fleet-cluster agent explain` shows what would help";
+        let action = match agent.writes().are_uncopied && waits_for_home(agent) {
+            true => {
+                "bring its node back, which has acknowledged messages that no copy has; \
+                     `fleet-cluster agent home accept` goes on without them"
+            }
+            false => "`fleet-cluster agent explain` shows what would help",
+        };
         return Some(problem("AGENT_PENDING", message, action));
     }
     let line = observed.report_on(agent, |it| it.double_run.clone()).unwrap_or_default();
@@ -580,7 +586,16 @@ fn agent_problem(
             }
         };
     }
-    fault.or_else(|| unknown(state, observed, agent))
+    fault.or_else(|| unknown(state, observed, agent)).or_else(|| {
+        let node = &state.node_without_provider(agent).filter(|_| condition.is_ready())?.name;
+        let message =
+            format!("agent {}: its node {node} cannot reach the provider of a route", agent.id);
+        Some(problem(
+            "AGENT_NOT_SERVING",
+            message,
+            "repair that node's network, or `fleet-cluster agent move` the agent",
+        ))
+    })
 }
 
 /// Returns a problem if the leader, `own`, cannot call itself at its address.

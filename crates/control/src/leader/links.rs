@@ -156,16 +156,17 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
             );
         }
     }
-    let is_up = |id: NodeId| {
-        reached.contains(&id) || !matches!(reactions.get(&id), None | Some(Reaction::Silent(_)))
-    };
+    let is_up = |id: NodeId| !matches!(reactions.get(&id), None | Some(Reaction::Silent(_)));
     let mut findings = Findings::default();
     let mut clocks = Vec::new();
     for (from, tried) in pairs(members) {
         match reactions.get(&from.id) {
             Some(Reaction::Tried { blocked, ahead_ms, .. }) => {
                 clocks.push((*ahead_ms, from.id));
-                for to in tried.into_iter().filter(|to| is_up(to.id)) {
+                let is_cut = |to: &Member| {
+                    reached.contains(&to.id) && blocked.contains_key(&to.address.peer)
+                };
+                for to in tried.into_iter().filter(|to| is_up(to.id) || is_cut(to)) {
                     for address in ports::addresses(&to.address) {
                         let Some(why) = blocked.get(&address).cloned() else { continue };
                         findings.blocked.insert(Link { to: to.id, address, from: from.id }, why);

@@ -16,7 +16,8 @@
 //! # Guarantees
 //! - No agent continues with a copy while the leader awaits a report that may name a newer state.
 //! - No agent starts empty while a live node is unheard, unless an operator accepts the loss.
-//! - An agent with uncopied acknowledgements waits a while for its node, and after a shutdown for good.
+//! - If the copy may lack acknowledged writes, the agent waits a while for its node, and after a
+//!   shutdown for good.
 //!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
@@ -36,8 +37,10 @@ use crate::{
     state::{State, recovery::is_unplaced_since_recovery},
 };
 
-/// Time by which the copy of a working keeper may be behind the end of a lease, in milliseconds.
+/// Time by which the copy of a working keeper is usually behind the end of a lease, and at most, in
+/// milliseconds.
 const KEPT_BEHIND_MS: u64 = 15_000;
+const KEPT_BEHIND_MAX_MS: u64 = 35_000;
 
 /// A HOME or a copy that a live node reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,6 +153,12 @@ fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
 }
 
+/// Returns whether the node of a copy has failed and returned since the time of the copy.
+fn has_returned(state: &State, copy: Option<(NodeId, Timestamp)>) -> bool {
+    let health = copy.and_then(|(node, at)| Some((&state.nodes().get(&node)?.health, at)));
+    health.is_some_and(|(health, at)| health.since > at && health.failures > 0)
+}
+
 /// Returns the newest of some states, and the latest time at which that state is known to have
 /// been current; 0 if no copy tells such a time.
 fn best<'a>(known: &[&'a KnownHome]) -> Option<(&'a KnownHome, Timestamp)> {
@@ -254,16 +263,12 @@ impl Homes {
         if let Some(copy) = newest.filter(|copy| has_stopped && allowance.is_of_last_stop(copy)) {
             return without_loss(copy);
         }
-        let may_return = |node: &Node| {
-            let is_away = from.lost == Some(node.id) || node.status != NodeStatus::Active;
-            is_away && (node.is_shut_down || from.left > self.patient_since)
-        };
-        let is_given_up =
-            allowance.is_accepted || matches!(from.evidence, Evidence::Asserted { .. });
-        if agent.writes().are_uncopied
-            && !is_given_up
-            && state.nodes().get(&former).is_some_and(may_return)
-        {
+        if self.awaits_return(
+            state,
+            agent,
+            from,
+            best(&known).map(|(home, current)| (home.node, current)),
+        ) {
             return Choice::Wait(if known.is_empty() {
                 PendingReason::HomeAway
             } else {
@@ -282,10 +287,45 @@ impl Homes {
         })
     }
 
+    /// Returns whether the keeper of an agent may be among the nodes that are away, so that the
+    /// newest `copy` within reach, a node and a time, is only that of an earlier keeper.
+    fn may_lack_keeper(
+        &self,
+        state: &State,
+        from: Departure<'_>,
+        copy: Option<(NodeId, Timestamp)>,
+    ) -> bool {
+        let copied = copy.map_or(Timestamp(0), |it| it.1);
+        let has_gone = |node: &Node| {
+            let is_away = node.status == NodeStatus::Fenced || self.unheard.contains(&node.id);
+            from.former.is_none_or(|it| it.0 != node.id)
+                && node.health.absent_since.map_or(is_away, |at| at > copied)
+        };
+        let is_stale = copied.plus_ms(KEPT_BEHIND_MS) < from.left || has_returned(state, copy);
+        is_stale && state.nodes().values().any(has_gone) && state.rules() >= RULES_OF_OUTCOMES
+    }
+
+    /// Returns whether an agent waits for its lost node, because `copy` may lack acknowledged writes.
+    fn awaits_return(
+        &self,
+        state: &State,
+        agent: &Agent,
+        from: Departure<'_>,
+        copy: Option<(NodeId, Timestamp)>,
+    ) -> bool {
+        let Some(node) = from.former.and_then(|(id, _)| state.nodes().get(&id)) else {
+            return false;
+        };
+        let is_away = from.lost == Some(node.id) || node.status != NodeStatus::Active;
+        let is_given_up =
+            agent.takes_any_home || matches!(from.evidence, Evidence::Asserted { .. });
+        is_away
+            && !is_given_up
+            && (node.is_shut_down || from.left > self.patient_since)
+            && (agent.writes().are_uncopied || self.may_lack_keeper(state, from, copy))
+    }
+
     /// Returns whether an agent may lack acknowledged writes if it continues with `source`.
-    ///
-    /// That is so if acknowledgements have left without a copy, or if a second node has been away
-    /// since the time of the source, because that node may have been the keeper.
     pub(crate) fn may_lose(
         &self,
         state: &State,
@@ -293,26 +333,23 @@ impl Homes {
         from: Departure<'_>,
         source: Option<HomeSource>,
     ) -> bool {
-        let Some((former, Generation(1..))) = from.former else { return false };
-        let behind_ms = source.map_or(u64::MAX, |it| it.behind_ms);
-        if behind_ms == 0
-            || from.left == Timestamp(0)
+        let has_run =
+            from.former.is_some_and(|(_, it)| it > Generation(0)) && from.left != Timestamp(0);
+        if !has_run
+            || source.is_some_and(|it| it.behind_ms == 0)
             || agent.spec.wants.home.mode() == HomeMode::Local
         {
             return false;
         }
-        let copied = Timestamp(from.left.0.saturating_sub(behind_ms));
-        let has_returned = |node: &Node| node.health.since > copied && node.health.failures > 0;
-        let has_gone = |node: &Node| {
-            let is_away = node.status == NodeStatus::Fenced || self.unheard.contains(&node.id);
-            node.id != former && node.health.absent_since.map_or(is_away, |at| at > copied)
-        };
-        let is_doubtful = || {
-            source.and_then(|it| state.nodes().get(&it.node)).is_some_and(has_returned)
-                || behind_ms > KEPT_BEHIND_MS && state.nodes().values().any(has_gone)
-        };
+        let copy = source.map(|it| (it.node, Timestamp(from.left.0.saturating_sub(it.behind_ms))));
+        // A damaged copy has no time.
+        let mut known = self.known.get(&agent.id).into_iter().flatten();
+        let is_doubtful = source.is_some_and(|it| it.behind_ms > KEPT_BEHIND_MAX_MS)
+            || has_returned(state, copy)
+            || known.any(|it| it.is_copy && it.current == Timestamp(0))
+            || self.may_lack_keeper(state, from, copy);
         agent.writes().are_uncopied
-            || !agent.takes_any_home && is_doubtful() && state.rules() >= RULES_OF_OUTCOMES
+            || is_doubtful && !agent.takes_any_home && state.rules() >= RULES_OF_OUTCOMES
     }
 
     /// Returns the HOMEs with which an agent may begin that has never had a node. `former` is the

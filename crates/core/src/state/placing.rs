@@ -125,6 +125,17 @@ pub fn why_pending(state: &State, fleet: &FleetName, spec: &AgentSpec) -> Pendin
 }
 
 impl State {
+    /// Returns the node of an agent, if that node cannot reach a provider that the agent needs.
+    pub fn node_without_provider(&self, agent: &Agent) -> Option<&Node> {
+        let placement = agent
+            .placement
+            .as_ref()
+            .filter(|_| !self.index.restricted.is_empty() || !self.index.closed.is_empty())?;
+        let node = self.nodes().get(&placement.node)?;
+        crate::restrictions::lacks_provider(node, self.fleets().get(&agent.id.fleet)?, &agent.spec)
+            .then_some(node)
+    }
+
     /// Returns whether agents that are parked for crashes are tried again.
     pub fn retries_parked(&self) -> bool {
         self.cluster().is_some_and(|it| it.moves.retries_parked)

@@ -202,7 +202,19 @@ fn no_agent_stops_that_must_stay_or_cannot_start_elsewhere() {
     check(|_| {}, hold, Hindrance::Held);
     check(|_| {}, |it| it.set_policy(MoveRule::Always, 50, false), Hindrance::SwitchedOff);
     check(|_| {}, |it| it.set_policy(MoveRule::Never, 50, true), Hindrance::FailoverPaused);
-    check(|_| {}, |it| it.signs(3).full_disk = Some("/srv".into()), Hindrance::NoMinority);
+}
+
+#[test]
+fn only_a_fence_needs_a_minority_and_a_missing_provider_leaves_the_node_open() {
+    let mut world = World::new(|_| {});
+    world.cut_uplink(0);
+    world.signs(3).full_disk = Some("/srv".into());
+    world.pass(16);
+    assert_eq!(world.remedy().evictions.len(), 1);
+    assert!(crate::model::is_trusted(&world.state.nodes()[&world.nodes[0]]));
+    world.block(2);
+    world.pass(16);
+    world.assert_stays(&Hindrance::NoMinority);
 }
 
 #[test]

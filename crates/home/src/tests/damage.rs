@@ -59,7 +59,7 @@ fn each_damage_of_a_copy_is_found_and_the_next_round_repairs_it() {
 
 #[test]
 fn the_stored_digest_of_a_tree_never_changes() {
-    assert_eq!(copied().store.copy_label().unwrap().digest, Some(0));
+    assert_eq!(copied().store.copy_label().unwrap().digest, Some(5_883_110_625_637_308_637));
 }
 
 /// Returns the digests of a HOME whose disk has damaged a file, and left its times alone.

@@ -21,7 +21,7 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 4] = [
+const HARMLESS: [&str; 5] = [
     // The server keeps the value if the field is absent.
     "fleet.v1.BackupCredentials.s3_ca",
     "fleet.v1.MovePolicy.heal",

@@ -1,10 +1,17 @@
 //! Founds a cluster, and boots copies of its machines for each world.
 
-use std::{collections::BTreeMap, path::Path, process::Command, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    process::Command,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use fleet_client::Identity;
 use fleet_control::data_dir::{DataDir, NodeFile};
 use fleet_proto::v1::{Fleet, Member, ModelRoute, Role, model_route::Api};
+use fleet_runtime::clock;
 use fleet_server::Embedded;
 use fleet_types::NodeId;
 use futures::FutureExt;
@@ -56,10 +63,20 @@ fn member(node: &NodeFile) -> Member {
     }
 }
 
+/// Writes the file of the real host from which a daemon learns for how long it was off.
+fn note_downtime(data: &DataDir, downtime: Duration) {
+    let ended = UNIX_EPOCH.elapsed().expect("a clock after 1970").saturating_sub(downtime);
+    let bytes = [&[0; 8][..], &ended.as_millis().to_le_bytes()].concat();
+    std::fs::write(data.path().join("disk-probe"), bytes).expect("a writable folder");
+}
+
 /// Runs the daemon of a machine until the machine has shut down.
 async fn boot(stage: Arc<Stage>, me: NodeFile, data: DataDir, listener: Client) {
     let node = me.node;
     data.save(&me).expect("a writable folder");
+    let off_ms =
+        stage.notes().off_ms.get(&node).map_or(0, |at_ms| clock::raw_ms().saturating_sub(*at_ms));
+    note_downtime(&data, Duration::from_millis(off_ms));
     let identity = data.identity(&me.cluster).expect("the node's keys");
     let host = ScriptedHost::new(me, listener, stage.world.clone(), data.path());
     let daemon =

@@ -102,7 +102,12 @@ fn invalid_tokens_and_policies_are_refused() {
         let request = CreateTokenRequest { ttl, ..Default::default() };
         let refused = TokenServiceClient::new(bed.admin()).create_token(request).await;
         assert_refused(&refused.unwrap_err(), Code::InvalidArgument, "TOKEN_TERMS_INVALID");
-        let policy = MovePolicy { rule: Rule::Automatic.into(), lost_percent_max: 101, heal: None };
+        let policy = MovePolicy {
+            rule: Rule::Automatic.into(),
+            lost_percent_max: 101,
+            heal: None,
+            retry_parked: None,
+        };
         let request = SetMovePolicyRequest { move_policy: Some(policy), ..Default::default() };
         let refused = ClusterServiceClient::new(bed.admin()).set_move_policy(request).await;
         assert_refused(&refused.unwrap_err(), Code::InvalidArgument, "LOST_PERCENT_INVALID");

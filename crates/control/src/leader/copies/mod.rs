@@ -378,7 +378,11 @@ impl Copies {
                     generation: Generation(report.generation),
                     is_copy: report.is_copy,
                     is_final: report.r#final,
-                    current: Timestamp(now.0.saturating_sub(age_ms)),
+                    current: Timestamp(if report.is_copy && report.is_damaged {
+                        0
+                    } else {
+                        now.0.saturating_sub(age_ms)
+                    }),
                 };
                 agent.and_then(|agent| home.as_of_move(agent)).into_iter().chain([home])
             });

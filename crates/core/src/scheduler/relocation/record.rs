@@ -44,7 +44,6 @@ impl Service {
             () if has(&[Reason::Parked]) && !is_retried => Self::Suspect,
             () if has(&[
                 Reason::Parked,
-                Reason::Restarting,
                 Reason::Exited,
                 Reason::StartHindered,
                 Reason::Unready,
