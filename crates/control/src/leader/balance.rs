@@ -44,6 +44,8 @@ const WORKING_CPU_MILLIS: u32 = 100;
 pub struct Hindrances {
     /// True while a moved agent fails, so that no further agent follows it.
     pub(super) is_held: AtomicBool,
+    /// The uids of the agents that have recently left a node on which they failed.
+    pub(super) spared: Mutex<BTreeSet<u32>>,
     /// The last time at which only working agents could have evened out the nodes.
     uneven: Mutex<Option<Instant>>,
 }
@@ -166,7 +168,9 @@ impl Balance {
         {
             return Verdict::Skip(BUSY_PAUSE);
         }
-        if leader.copies.doubtful_nodes(state, agent).contains(&to) {
+        let is_spared =
+            leader.observed.balance.spared.lock().expect("no holder panics").contains(&agent.uid);
+        if is_spared || leader.copies.doubtful_nodes(state, agent).contains(&to) {
             return Verdict::Skip(FAILED_PAUSE);
         }
         let is_copying = self.copying.contains(&agent.id);

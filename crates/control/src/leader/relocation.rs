@@ -74,8 +74,9 @@ pub(super) async fn run(leader: Leader, mut duty: Duty) {
         if leader.raft.rules() < RULES_OF_OUTCOMES {
             continue;
         }
-        let Decisions { evictions, bans, holds_balance, is_waiting } =
+        let Decisions { evictions, bans, holds_balance, spared, is_waiting } =
             leader.raft.read(|state| decide(&leader, state, &mut relocation));
+        *leader.observed.balance.spared.lock().expect("no holder panics") = spared;
         let mut operations: Vec<Operation> = bans.into_iter().map(Operation::SetBans).collect();
         if !evictions.is_empty() {
             tracing::warn!(agents = evictions.len(), "failing agents try other nodes");

@@ -25,6 +25,9 @@ use crate::{agent_name, agent_request, host::World, script::Defect};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Most moves of one agent in a story.
+const TOLD_MOVES_MAX: usize = 10;
+
 /// The facts that follow from the events so far.
 #[derive(Default)]
 pub(super) struct Notes {
@@ -76,7 +79,7 @@ impl Stage {
     pub(super) fn story(&self) -> String {
         let mut lines = self.notes().lines.clone();
         for (id, record) in self.world.records().iter() {
-            for it in &record.arrivals {
+            for it in record.arrivals.iter().take(TOLD_MOVES_MAX) {
                 let loss = if it.lost > 0 {
                     format!(" without {} writes", it.lost)
                 } else {

@@ -16,7 +16,10 @@
 
 mod record;
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
 use fleet_types::{AgentClass, NodeId, RuntimeName, Timestamp};
 
@@ -69,6 +72,8 @@ pub struct Decisions {
     pub bans: Vec<SetBans>,
     /// True while a move has failed and its node has no ban yet, so that no further agent follows.
     pub holds_balance: bool,
+    /// The uids of the agents that the balance must not send back to where they failed.
+    pub spared: BTreeSet<u32>,
     /// True if time alone can soon change the decisions.
     pub is_waiting: bool,
 }
@@ -156,6 +161,8 @@ impl Relocation {
         }
         decisions.bans = self.change_bans(state, facts, blamed);
         decisions.evictions = self.plan(state, facts, &troubled);
+        decisions.spared =
+            self.records.iter().filter(|(_, it)| it.has_fled()).map(|(uid, _)| *uid).collect();
         decisions
     }
 

@@ -249,7 +249,14 @@ impl Record {
     pub(super) fn holds_balance(&self, facts: &Facts<'_>) -> bool {
         let of_search = self.search.as_ref().filter(|it| it.follows_move).map(|it| it.began_ms);
         let since_ms = of_search.or(self.failing_ms.filter(|_| self.fails_trial(facts)));
-        since_ms.is_some_and(|at_ms| facts.steady_ms - at_ms < facts.trial_ms())
+        let is_proving =
+            !self.tried().is_empty() && self.failing_ms.is_none() && self.serving_ms.is_some();
+        is_proving || since_ms.is_some_and(|at_ms| facts.steady_ms - at_ms < facts.trial_ms())
+    }
+
+    /// Returns whether the agent has recently left a node because it failed there.
+    pub(super) fn has_fled(&self) -> bool {
+        self.search.is_some() || self.moves > 0
     }
 
     /// Returns whether a pass is due soon. The full pass of each minute is enough for old failures.
