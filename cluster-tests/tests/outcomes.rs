@@ -89,10 +89,13 @@ fn an_agent_that_fails_after_a_move_goes_on_elsewhere_and_status_names_the_node(
 }
 
 #[test]
-fn neither_a_move_nor_a_failover_takes_a_damaged_copy_unasked() {
+fn no_restore_move_or_failover_takes_a_damaged_copy_unasked() {
     let mut cluster = Cluster::formed(3, "default");
     let (_, keeper) = create_copied(&cluster, "exec sleep infinity");
     damage(&cluster, keeper);
+    let restored = cluster.cli(&["agent", "home", "restore", "f/a", &format!("n{keeper}/copy")]);
+    assert!(restored.code != 0 && restored.err.contains("is damaged"), "{restored:?}");
+    assert_eq!(exec(&cluster, "f/a", "cat memory other"), MEMORY);
     cluster.ok(&["agent", "move", "f/a", &format!("n{keeper}")]);
     assert_eq!(exec(&cluster, "f/a", "cat memory other"), MEMORY);
     assert!(await_problem(&cluster, "NODE_DISK_DAMAGE").contains(&format!("(n{keeper})")));

@@ -196,7 +196,7 @@ impl Call {
         let homes = self.host.homes().clone();
         let start = self.start.clone();
         let Served { state, generation, descent, is_new } = homes.served(&self.agent, &start)?;
-        self.check_copy(state)?;
+        self.check_state(state)?;
         let open = match homes.of(&self.agent).open(state) {
             Ok(open) => Some(open),
             Err(_) if is_new => None,
@@ -242,7 +242,7 @@ impl Call {
             r#final: state != "home" || has_rested,
             entries: round.entries,
             bytes: round.bytes,
-            digest: Some(round.digest),
+            digest: Some(self.digest_to_pass(open.as_ref(), round.digest)),
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
             is_resting: is_quiet,
             used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
@@ -251,8 +251,20 @@ impl Call {
         Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })
     }
 
-    /// Refuses to pass the damage of a copy on, because the caller would store a fitting digest.
-    fn check_copy(&self, state: &str) -> Result<(), Status> {
+    fn digest_to_pass(&self, open: Option<&fleet_home::OpenState>, sent: u64) -> u64 {
+        let point = open.filter(|_| !self.start.point.is_empty());
+        point.map_or(sent, |it| self.host.homes().of(&self.agent).digest_to_pass(it, sent))
+    }
+
+    /// Refuses a damaged state to a caller that would make it a HOME.
+    fn check_state(&self, state: &str) -> Result<(), Status> {
+        let is_restore = self.start.inherits && !self.start.point.is_empty();
+        if is_restore {
+            let store = self.host.homes().of(&self.agent);
+            let checked = store.check_state(&store.open(state).map_err(not_read)?);
+            return checked
+                .map_err(|error| refused(Code::DataLoss, HOME_NOT_READ, error.to_string()));
+        }
         if state == "copy"
             && self.start.refuses_damage
             && self.host.homes().finds_damage(&self.agent, Pace::Full).map_err(not_read)?

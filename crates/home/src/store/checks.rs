@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use rustix::io::Errno;
 
-use super::{CopyLabel, HomeStore, StoreError, Work, labels};
+use super::{CopyLabel, HomeStore, OpenState, StoreError, Work, labels};
 use crate::{
     Digests, FileError, Pace, Skip,
     attributes::Kind,
@@ -25,9 +25,9 @@ fn is_damage(error: &FileError) -> bool {
 }
 
 impl HomeStore {
-    /// Returns the digest of the copy. Reads only the files that `known` lacks, and adds them.
-    fn read_copy(&self, known: &mut Digests, pace: Pace) -> Result<u64, FileError> {
-        let directory = self.path("copy");
+    /// Returns the digest of a state. Reads only the files that `known` lacks, and adds them.
+    fn read_state(&self, state: &str, known: &mut Digests, pace: Pace) -> Result<u64, FileError> {
+        let directory = self.state_path(state);
         let tree = Tree::new(&directory).at(&directory)?;
         let mut reader = Reader::new(pace, SystemTime::now());
         let mut sum = 0_u64;
@@ -54,7 +54,9 @@ impl HomeStore {
     pub fn read_ahead(&self, pace: Pace) -> Digests {
         let mut known = Digests::default();
         // An update may remove a file meanwhile. The check finds real errors again.
-        let _ = self.read_copy(&mut known, pace).or_else(|_| self.read_copy(&mut known, pace));
+        let _ = self
+            .read_state("copy", &mut known, pace)
+            .or_else(|_| self.read_state("copy", &mut known, pace));
         known
     }
 
@@ -69,7 +71,7 @@ impl HomeStore {
         let Some(label) = self.copy_label().filter(|it| it.digest.is_some()) else {
             return Ok(None);
         };
-        let is_sound = match self.read_copy(known, Pace::Full) {
+        let is_sound = match self.read_state("copy", known, Pace::Full) {
             Err(error) if is_damage(&error) => false,
             digest => label.digest == Some(digest?),
         };
@@ -77,6 +79,32 @@ impl HomeStore {
             work.label_copy(&CopyLabel { base: 0, is_damaged: !is_sound, ..label })?;
         }
         Ok(Some(is_sound))
+    }
+
+    /// Returns the digest that the copy or a point had while it was sound.
+    fn sound_digest(&self, state: &str) -> Option<u64> {
+        match state {
+            "copy" => self.copy_label()?.digest,
+            _ => self.point_label(state)?.digest,
+        }
+    }
+
+    /// Reads a state back, and fails with [`StoreError::Damaged`] if it differs from its digest.
+    pub fn check_state(&self, open: &OpenState) -> Result<(), StoreError> {
+        let state = &open.point.name;
+        let Some(sound) = self.sound_digest(state) else { return Ok(()) };
+        if self.read_state(state, &mut Digests::default(), Pace::Full)? == sound {
+            return Ok(());
+        }
+        Err(StoreError::Damaged { state: state.clone() })
+    }
+
+    /// Returns the digest for the receiver of a point whose files gave the digest `sent`.
+    ///
+    /// A damaged point passes its sound digest on, so that the receiver finds the damage, too.
+    pub fn digest_to_pass(&self, open: &OpenState, sent: u64) -> u64 {
+        let sound = self.point_label(&open.point.name).and_then(|it| it.digest);
+        sound.filter(|it| *it != sent && self.check_state(open).is_err()).unwrap_or(sent)
     }
 
     /// Returns the digests that the last check of the HOME has stored for this `line`.

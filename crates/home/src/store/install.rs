@@ -126,7 +126,7 @@ impl Work {
         let HomeLabel { uid, generation } =
             label.unwrap_or(HomeLabel { uid: owner, generation: 0 });
         let at_ms = to_ms(SystemTime::now());
-        let label = PointLabel { uid, generation, at_ms, bytes: 0, base: 0 };
+        let label = PointLabel { uid, generation, at_ms, bytes: 0, base: 0, digest: None };
         let name = self.leave(&home, &label)?;
         self.delete("home.json")?;
         Ok(Some(name))
@@ -136,7 +136,14 @@ impl Work {
     pub(crate) fn leave_copy(&mut self) -> Result<(), StoreError> {
         if let Some(copy) = self.store.copy_label() {
             let CopyLabel { uid, generation, base, bytes, synced, .. } = copy;
-            let label = PointLabel { uid, generation, at_ms: to_ms(synced), bytes, base };
+            let label = PointLabel {
+                uid,
+                generation,
+                at_ms: to_ms(synced),
+                bytes,
+                base,
+                digest: copy.digest,
+            };
             self.leave(&self.path("copy"), &label)?;
         }
         self.delete("copy.json")

@@ -102,6 +102,9 @@ pub(super) struct PointLabel {
     /// `base` of the copy from which the point was made; 0 if there was none.
     #[serde(default)]
     pub(super) base: u64,
+    /// Digest of the sound files; none if the point comes from no copy with a digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) digest: Option<u64>,
 }
 
 /// Reads a label. Returns none if it does not exist or is not valid.

@@ -141,6 +141,14 @@ pub enum StoreError {
         /// `home`, `copy` or the name of a point.
         state: String,
     },
+    /// The files of a state differ from their digest.
+    #[error(
+        "the state {state:?} is damaged: choose another one, or `agent home export` it and import what is sound"
+    )]
+    Damaged {
+        /// `copy` or the name of a point.
+        state: String,
+    },
     /// No state of the HOME can be read by an older version of the runtime.
     #[error("this node has no state of the agent's HOME from version {version}")]
     NoVersion {

@@ -38,6 +38,7 @@ pub struct PointReceiver {
     directory: PathBuf,
     point: Point,
     is_complete: bool,
+    digest: Option<u64>,
 }
 
 impl HomeStore {
@@ -59,7 +60,7 @@ impl HomeStore {
         };
         let writer = Writer::new(Tree::new(&directory).at(&directory)?, point.uid);
         let point = point.clone();
-        Ok(Some(PointReceiver { work, writer, directory, point, is_complete: false }))
+        Ok(Some(PointReceiver { work, writer, directory, point, is_complete: false, digest: None }))
     }
 }
 
@@ -81,6 +82,7 @@ impl PointReceiver {
     pub fn add(&mut self, message: &SyncResponse) -> Result<(), StoreError> {
         message.changes.iter().try_for_each(writer::check)?;
         self.is_complete = message.end.is_some();
+        self.digest = message.end.as_ref().and_then(|end| end.digest);
         message.changes.iter().try_for_each(|change| self.writer.apply(&mut self.work, change))
     }
 
@@ -93,7 +95,7 @@ impl PointReceiver {
             return Err(StoreError::Incomplete);
         }
         self.writer.sync()?;
-        let label = PointLabel { uid, generation, at_ms, bytes, base: 0 };
+        let label = PointLabel { uid, generation, at_ms, bytes, base: 0, digest: self.digest };
         let made = UNIX_EPOCH + Duration::from_secs(seconds.into());
         self.work.add_point(series.prefix, &self.directory, &label, made)?;
         self.work.keep_newest(series.prefix, series.count)?;

@@ -66,7 +66,7 @@ impl HomeStore {
         points.collect()
     }
 
-    fn point_label(&self, name: &str) -> Option<PointLabel> {
+    pub(super) fn point_label(&self, name: &str) -> Option<PointLabel> {
         labels::read(&self.path("points").join(format!("{name}.json")))
     }
 
@@ -79,7 +79,7 @@ impl HomeStore {
             return Ok(());
         }
         let mut work = Work::start(self)?;
-        let copy = self.copy_label();
+        let copy = self.copy_label().filter(|it| !it.is_damaged);
         let copy = copy.filter(|copy| copy.bytes <= BYTES_MAX && copy.entries <= ENTRIES_MAX);
         // A point takes little room at first, but the whole size once all files have changed.
         let available: u64 = self.room().available(Purpose::History);
@@ -176,7 +176,8 @@ impl Work {
     ) -> Result<(), StoreError> {
         let CopyLabel { uid, generation, base, bytes, synced, .. } = *copy;
         let new = self.link(&self.path("copy"), &Skip::default())?;
-        let label = PointLabel { uid, generation, at_ms: to_ms(synced), bytes, base };
+        let label =
+            PointLabel { uid, generation, at_ms: to_ms(synced), bytes, base, digest: copy.digest };
         self.add_point(prefix, &new, &label, now).map(drop)
     }
 

@@ -58,6 +58,22 @@ fn each_damage_of_a_copy_is_found_and_the_next_round_repairs_it() {
 }
 
 #[test]
+fn an_earlier_state_that_shares_a_damaged_file_stays_marked_after_the_repair() {
+    let mut fixture = copied();
+    let sound = fixture.store.copy_label().unwrap().digest.unwrap();
+    fixture.store.update_points(SystemTime::now()).unwrap();
+    let name = fixture.store.point_names().remove(0);
+    fixture.store.check_state(&fixture.store.open(&name).unwrap()).unwrap();
+    overwrite(&fixture.copy());
+    fixture.store.check_copy(&mut Digests::default()).unwrap();
+    fixture.sync();
+
+    let point = fixture.store.open(&name).unwrap();
+    assert!(fixture.store.check_state(&point).unwrap_err().to_string().contains("is damaged"));
+    assert_eq!(fixture.store.digest_to_pass(&point, 1), sound);
+}
+
+#[test]
 fn the_stored_digest_of_a_tree_never_changes() {
     assert_eq!(copied().store.copy_label().unwrap().digest, Some(5_883_110_625_637_308_637));
 }

@@ -166,9 +166,21 @@ impl Host {
                 let updated = homes.update(&runtime, &cancelled, &remote);
                 updated.map_err(|error| match error {
                     CopyError::Store(error) if error.lacks_room() => refused(&error),
+                    CopyError::Call(damage) if damage.code() == Code::DataLoss => status(
+                        Code::FailedPrecondition,
+                        "HOME_NOT_CHANGED",
+                        damage.message().to_owned(),
+                        &[],
+                    ),
                     _ => status(Code::Unavailable, "HOME_NOT_FETCHED", error.to_string(), &[]),
                 })?;
                 state = "copy";
+            } else if !request.is_upload {
+                let store = homes.of(&agent);
+                store
+                    .open(state)
+                    .and_then(|it| store.check_state(&it))
+                    .map_err(|error| refused(&error))?;
             }
             let label = HomeLabel { uid: request.uid, generation: request.generation };
             let installed = match request.is_upload {
