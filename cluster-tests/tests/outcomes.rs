@@ -139,6 +139,18 @@ fn a_copy_is_repaired_in_the_background_and_its_keeper_is_replaced_behind_a_brok
 }
 
 #[test]
+fn no_voter_may_stop_in_the_moment_after_another_has_died() {
+    let mut cluster = Cluster::formed(3, CALM);
+    let leader = cluster.leader();
+    let name = format!("n{leader}");
+    cluster.point_at(&[leader]);
+    cluster.ok(&["node", "may-stop", &name, "--wait", "1m"]);
+    cluster.power_off(leader % 3 + 1);
+    let refused = cluster.cli(&["node", "may-stop", &name]);
+    assert!(refused.code == 1 && refused.err.contains("only 1 of 3 voters"), "{refused:?}");
+}
+
+#[test]
 fn voters_that_have_all_moved_find_each_other() {
     let mut cluster = Cluster::formed(3, "default");
     (1..=3).for_each(|host| assert_eq!(cluster.end(host, "TERM"), Some(0)));

@@ -145,8 +145,11 @@ impl Api {
             up.map(|it| it.id).filter(|id| *id != node).collect()
         });
         // A fence asks for new reports, too.
-        self.copies.refresh(others).await;
-        self.raft.read(|state| self.predict_loss(state, node))
+        let late = self.copies.refresh(others).await;
+        let loss = self.raft.read(|state| self.predict_loss(state, node));
+        let silent = self.silent_nodes(late).await;
+        let shutdown = Some(self.raft.read(|state| self.check_shutdown(state, node, &silent)));
+        PlanNodeLossResponse { shutdown, ..loss }
     }
 
     fn predict_loss(&self, state: &State, node: NodeId) -> PlanNodeLossResponse {
@@ -166,8 +169,7 @@ impl Api {
             // Without a majority of the voters, nobody knows when the agents start again.
             losses.iter_mut().for_each(|loss| (loss.after, loss.ready_after) = (None, None));
         }
-        let shutdown = Some(self.check_shutdown(state, node));
-        PlanNodeLossResponse { losses, moves_paused, majority_lost, shutdown }
+        PlanNodeLossResponse { losses, moves_paused, majority_lost, shutdown: None }
     }
 }
 

@@ -27,9 +27,22 @@ fn describe<'a>(mut agents: impl Iterator<Item = &'a Agent>, what: &str) -> Opti
 }
 
 impl Api {
-    fn of_votes(&self, state: &State, node: NodeId) -> Option<String> {
+    /// Returns the nodes that give no sign of life now. A node that is `late` with its report gets
+    /// the time to renew its lease, because it may only be busy.
+    pub(super) async fn silent_nodes(&self, mut late: BTreeSet<NodeId>) -> Vec<NodeId> {
+        let mut silent = self.raft.read(|state| self.suspected_lost(state));
+        late.retain(|node| !silent.contains(node));
+        if !late.is_empty() {
+            let wait_ms = self.raft.read(|state| super::timing(state).renew_ms) * 3 / 2;
+            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+            late.retain(|node| self.leases.age_ms(*node).is_none_or(|age| age > wait_ms));
+        }
+        silent.extend(late);
+        silent
+    }
+
+    fn of_votes(&self, state: &State, node: NodeId, lost: &[NodeId]) -> Option<String> {
         let voters = self.raft.status().voters;
-        let lost = self.suspected_lost(state);
         let others = voters
             .iter()
             .filter(|id| **id != node && !lost.contains(id))
@@ -52,7 +65,12 @@ impl Api {
         })
     }
 
-    pub(super) fn check_shutdown(&self, state: &State, node: NodeId) -> ShutdownCheck {
+    pub(super) fn check_shutdown(
+        &self,
+        state: &State,
+        node: NodeId,
+        silent: &[NodeId],
+    ) -> ShutdownCheck {
         let placed = state.placed_on(node).filter_map(|id| state.agent(id));
         let running: Vec<&Agent> = placed.filter(|it| it.desired == Desired::Running).collect();
         let movable: BTreeSet<_> =
@@ -76,7 +94,12 @@ impl Api {
                 || agent.former.is_some() && starts()
         });
         let obstacles = [
-            self.of_votes(state, node),
+            self.of_votes(state, node, silent),
+            silent
+                .iter()
+                .filter(|id| **id != node)
+                .find_map(|id| state.nodes().get(id))
+                .map(|it| format!("node {} does not answer", it.name)),
             describe(staying, "agents could not move, see `fleet-cluster node plan-loss`"),
             describe(uncopied, "agents have no current copy"),
             describe(underway, "agents are still moving or starting"),

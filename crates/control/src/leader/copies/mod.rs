@@ -492,8 +492,9 @@ impl Copies {
         lagging
     }
 
-    /// Waits for new reports of all hosts, because the age of copies matters now.
-    pub async fn refresh(&self, hosts: BTreeSet<NodeId>) {
+    /// Waits for new reports of all hosts, because the age of copies matters now. Returns the
+    /// hosts that were too late.
+    pub async fn refresh(&self, mut hosts: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let asked = Instant::now();
         let mut reports = self.reports.subscribe();
         for node in &hosts {
@@ -506,6 +507,9 @@ impl Copies {
         // After the limit, older reports must do.
         let _ = tokio::time::timeout(REFRESH_MAX, reports.wait_for(is_new)).await;
         self.keeper_needed.notify_one();
+        let inner = self.inner();
+        hosts.retain(|node| inner.hosts.get(node).is_none_or(|it| it.at < asked));
+        hosts
     }
 }
 
