@@ -6,7 +6,7 @@ use fleet_client::Client;
 use fleet_proto::{
     inspect::without_values,
     json::to_json,
-    problems::{fold, key, likewise},
+    problems::{fold, folding_key, likewise},
     resource::lengthened,
     v1::{
         ClusterStatus, ExplainAgentRequest, ExplainAgentResponse, GetClusterStatusRequest,
@@ -72,7 +72,7 @@ fn folded(status: ClusterStatus) -> ClusterStatus {
         first
     };
     ClusterStatus {
-        problems: fold(&status.problems, key).into_iter().map(entry).collect(),
+        problems: fold(&status.problems, folding_key).into_iter().map(entry).collect(),
         ..status
     }
 }

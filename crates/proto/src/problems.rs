@@ -177,6 +177,17 @@ pub fn key(problem: &Problem) -> (&str, &str) {
     (&problem.reason, &problem.subject)
 }
 
+/// The words by which a loss differs from the other problems with the reason `ANSWERS_UNCOPIED`.
+pub const LOSS: &str = "may have lost messages";
+
+/// The `problem` of a copy that differs from its digest.
+pub const DAMAGED_COPY: &str = "the copy is damaged";
+
+/// Returns the key for [`fold`], with which a loss never shares an entry with a mere risk.
+pub fn folding_key(problem: &Problem) -> (&str, &str) {
+    if problem.message.contains(LOSS) { (LOSS, &problem.subject) } else { key(problem) }
+}
+
 /// Most folded subjects that a display names.
 const NAMED_MAX: usize = 5;
 

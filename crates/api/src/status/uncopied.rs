@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fleet_control::auth::caller::Caller;
 use fleet_core::State;
 use fleet_proto::{
+    problems::LOSS,
     resource,
     v1::{Problem, UncopiedAnswers},
 };
@@ -24,18 +25,18 @@ fn describe((id, answers): (AgentId, UncopiedAnswers)) -> Problem {
          {cause}; the loss of that node could lose such messages"
     );
     let action: &str = "`fleet-cluster agent get` shows the keeper, and why its copy is late; \
-                        without a keeper, bring a second node back or finish its upgrade";
+                        without a keeper, bring a second node back, end its drain, or finish its upgrade";
     Problem { subject: resource::agent(&id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 
 fn describe_loss(state: &State, id: &AgentId, node: NodeId) -> Problem {
     let name: String = state.nodes().get(&node).map_or(node.to_string(), |it| it.name.to_string());
     let message: String = format!(
-        "agent {id} may have lost messages, because no copy within reach was sure to have them when \
+        "agent {id} {LOSS}, because no copy within reach was sure to have them when \
          node {name} was lost"
     );
     let action = &format!(
-        "once that node is back, `fleet-cluster agent home list {id}` shows the HOME with the \
+        "while that node is up, `fleet-cluster agent home list {id}` shows the HOME with the \
          messages; `fleet-cluster agent home dismiss {id}` ends this problem"
     );
     Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{KINDS, fold, key, likewise},
+    problems::{KINDS, fold, folding_key, likewise},
     v1::{ClusterStatus, Node, Problem},
 };
 
@@ -40,7 +40,8 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 5] = [
+const HINTS: [&str; 6] = [
+    "NODES_UNEVEN",
     "NODE_DEGRADED",
     "SWAP_UNUSED",
     "FLEETS_NOT_SEPARATED",
@@ -105,8 +106,11 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
 /// Returns the problems without the hints. Many agents of a fleet share an entry, unless `wide`.
 fn problems(status: &ClusterStatus, wide: bool) -> String {
     let serious = status.problems.iter().filter(|problem| !is_hint(problem));
-    let entries: Vec<(&Problem, Vec<&Problem>)> =
-        if wide { serious.map(|it| (it, Vec::new())).collect() } else { fold(serious, key) };
+    let entries: Vec<(&Problem, Vec<&Problem>)> = if wide {
+        serious.map(|it| (it, Vec::new())).collect()
+    } else {
+        fold(serious, folding_key)
+    };
     let mut text: String = String::new();
     // Writing to a string cannot fail.
     for (Problem { message, reason, action, .. }, others) in entries {
@@ -173,11 +177,12 @@ fn spelled(reason: &str) -> String {
 /// Returns whether the command ignores all problems.
 fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     let ignored: BTreeSet<String> = args.ignore.iter().map(|reason| spelled(reason)).collect();
-    // An upgrade must change no exit status, and existing agents can get the hint about guests.
+    // An upgrade must change no exit status, and existing agents can cause these two hints.
     let overlooked = |problem: &Problem| {
         ignored.contains(&problem.reason)
             || (is_hint(problem) && !args.strict)
             || problem.reason == "GUESTS_NOT_SEPARATED"
+            || problem.reason == "NODES_UNEVEN"
     };
     problems.iter().all(overlooked)
 }
@@ -293,6 +298,7 @@ mod tests {
         assert!(is_healthy(&hint, &args("", false)) && !is_healthy(&hint, &args("", true)));
         assert!(is_healthy(&hint, &args("node-degraded", true)));
         assert!(is_healthy(&[problem("GUESTS_NOT_SEPARATED", "")], &args("", true)));
+        assert!(is_healthy(&[problem("NODES_UNEVEN", "")], &args("", true)));
         let both = [problem("NODE_DEGRADED", ""), problem("NODE_HELD", "")];
         assert!(!is_healthy(&both, &args("", false)));
         assert!(is_healthy(&both, &args("NODE_HELD", false)));

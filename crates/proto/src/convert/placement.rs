@@ -361,7 +361,9 @@ fn was_pending(reason: PendingReason) -> &'static str {
         PendingReason::NoLabels => "no open node had the labels it asks for",
         PendingReason::NoFitNode => "no open node kept strict agents",
         PendingReason::MovesPaused => "its node was lost while agents were not moved",
-        PendingReason::HomeOld => "the copies of its HOME were older than it allows",
+        PendingReason::HomeOld => {
+            "the copies of its HOME were older than it allows, damaged, or may have lacked messages"
+        }
         PendingReason::HomeAway => "its HOME was missing, and no copy was found yet",
         PendingReason::NodesAwaited => "an earlier copy could still run on a silent node",
         PendingReason::RoomKept => {

@@ -5,7 +5,7 @@
 use fleet_core::model::ToldProblem;
 use fleet_proto::{
     convert::api::timestamp,
-    problems::{fold, key, likewise},
+    problems::{fold, folding_key, likewise},
     v1::{NotifierTarget, Problem, notifier::Kind},
 };
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ impl Message {
     }
 
     fn text(&self) -> String {
-        let open = fold(&self.open, key).into_iter().map(|(problem, others)| {
+        let open = fold(&self.open, folding_key).into_iter().map(|(problem, others)| {
             let parts = [
                 heading("Problem", &problem.title, others.iter().map(|it| &it.subject)),
                 description(problem),

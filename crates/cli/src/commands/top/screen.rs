@@ -4,7 +4,7 @@
 //! edge.
 
 use fleet_proto::{
-    problems::{fold, key},
+    problems::{fold, folding_key},
     resource::shortened,
     v1::{AgentSummary, Node, Problem, Role, node, problem::Severity, task},
 };
@@ -83,7 +83,7 @@ fn serious(picture: &Picture) -> Vec<&Problem> {
 
 fn head(picture: &Picture, width: usize) -> [Line<'static>; HEAD_LINES] {
     let time = clock(picture.time);
-    let (verdict, style) = match (&picture.failure, fold(serious(picture), key).len()) {
+    let (verdict, style) = match (&picture.failure, fold(serious(picture), folding_key).len()) {
         (Some(_), _) => (format!("No answer since {time} UTC"), BAD.bold()),
         (None, 0) if picture.status.nodes.iter().any(|node| node.lease_age.is_some()) => {
             ("A node is silent".into(), WARNING.bold())
@@ -180,7 +180,7 @@ fn work(picture: &Picture, count: usize) -> Vec<Line<'static>> {
 }
 
 fn cluster(picture: &Picture, width: usize, height: usize) -> Vec<Line<'static>> {
-    let problems = fold(serious(picture), key)
+    let problems = fold(serious(picture), folding_key)
         .into_iter()
         .map(|(it, others)| problem_line(picture, it, others.len(), width));
     let mut lines = limited(problems.collect(), (height / 3).max(1), "problems");

@@ -277,7 +277,7 @@ impl Copies {
                 // No rule allows a copy of this age, so only an operator can accept it.
                 report.age_ms = clock::now().0;
                 report.r#final = false;
-                report.problem = "the copy is damaged".into();
+                report.problem = fleet_proto::problems::DAMAGED_COPY.into();
             }
             let key = report.agent.clone().unwrap_or_default();
             if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {

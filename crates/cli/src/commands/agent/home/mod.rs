@@ -157,6 +157,7 @@ pub enum Home {
 /// Returns age and node of a copy, like `3 s on n2`.
 fn place(copy: &HomeCopy) -> String {
     let age = match copy.age_ms / 1_000 {
+        _ if copy.problem == fleet_proto::problems::DAMAGED_COPY => "unusable".into(),
         s @ 0..120 => format!("{s} s"),
         s @ 120..7_200 => format!("{} min", s / 60),
         s @ 7_200..172_800 => format!("{} h", s / 3_600),
