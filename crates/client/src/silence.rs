@@ -68,8 +68,8 @@ fn way_out(answering: usize, voters: usize) -> String {
         );
     }
     "Start their machines and daemons. If most voters are gone for good, run `fleet-cluster \
-     recover` on a voter that is left, or `fleet-cluster restore` if none is. If all voters run at new \
-     addresses, give each one the others with `fleet-cluster set-address --peer`."
+     recover` on a voter that is left, or `fleet-cluster restore` if none is. If all voters run \
+     at new addresses, give each one the others with `fleet-cluster set-address --peer`."
         .into()
 }
 

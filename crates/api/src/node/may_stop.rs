@@ -60,8 +60,12 @@ impl Api {
         let around = |leader: &NodeId| left.iter().filter(|to| !is_cut(*leader, **to)).count();
         let connected = left.iter().map(around).max().unwrap_or(0);
         (2 * connected <= voters.len()).then(|| {
-            format!("only {connected} of {} voters would be left and connected, so all agents would stop; \
-                 bring a voter back, or `fleet-cluster node promote` a worker", voters.len())
+            format!(
+                "only {connected} of {} voters would be left and connected, so all \
+                 agents would stop; bring a voter back, or `fleet-cluster node promote` a \
+                 worker",
+                voters.len()
+            )
         })
     }
 

@@ -25,7 +25,8 @@ fn describe((id, answers): (AgentId, UncopiedAnswers)) -> Problem {
          {cause}; the loss of that node could lose such messages"
     );
     let action: &str = "`fleet-cluster agent get` shows the keeper, and why its copy is late; \
-                        without a keeper, bring a second node back, end its drain, or finish its upgrade";
+                        without a keeper, bring a second node back, end its drain, or finish \
+                        its upgrade";
     Problem { subject: resource::agent(&id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 

@@ -32,8 +32,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const COMMIT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for another voter to take over.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// Pause after a handover. Each further one within the second time doubles the pause, because voters
-/// with different views could pass the lead in a circle.
+/// Pause after a handover. Each further one within the second time doubles the pause, because
+/// voters with different views could pass the lead in a circle.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
 const HANDOVERS_KEPT: Duration = Duration::from_secs(600);
 /// The channel that acknowledges through its node even when it keeps a connection of its own.

@@ -73,8 +73,8 @@ impl Findings {
         Some(format!("from the leader, {address}: {why}"))
     }
 
-    /// Counts the nodes with which a voter could not work as the leader, and the nodes with which it
-    /// shares any blocked port.
+    /// Counts the nodes with which a voter could not work as the leader, and the nodes with which
+    /// it shares any blocked port.
     pub(super) fn count_broken(&self, state: &State, voter: NodeId) -> [usize; 2] {
         let own = self
             .blocked

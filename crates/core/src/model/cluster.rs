@@ -94,7 +94,8 @@ pub struct MovePolicy {
     pub lost_percent_max: u8,
     /// Says whether sick nodes lose their agents and the lead.
     pub heals: bool,
-    /// Says whether agents that are parked for crashes are tried again. New clusters begin with true.
+    /// Says whether agents that are parked for crashes are tried again. New clusters begin with
+    /// true.
     pub retries_parked: bool,
 }
 

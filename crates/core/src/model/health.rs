@@ -32,7 +32,8 @@ impl ConditionKind {
         self != Self::DiskSlow
     }
 
-    /// Returns whether the fault hurts all agents, and not only the users of a provider or a runtime.
+    /// Returns whether the fault hurts all agents, and not only the users of a provider or a
+    /// runtime.
     pub fn hurts_all(self) -> bool {
         self.is_sickness() && !matches!(self, Self::ProviderUnreachable | Self::RuntimeMissing)
     }
@@ -75,7 +76,8 @@ impl AgentKind {
     }
 }
 
-/// Makes a node the last choice for a kind, because such an agent failed there and served elsewhere.
+/// Makes a node the last choice for a kind, because such an agent failed there and served
+/// elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ban {
     /// The agents.

@@ -305,7 +305,8 @@ impl Homes {
         is_stale && state.nodes().values().any(has_gone) && state.rules() >= RULES_OF_OUTCOMES
     }
 
-    /// Returns whether an agent waits for its lost node, because `copy` may lack acknowledged writes.
+    /// Returns whether an agent waits for its lost node, because `copy` may lack acknowledged
+    /// writes.
     fn awaits_return(
         &self,
         state: &State,

@@ -11,7 +11,8 @@
 //! the least loaded node, or for a small agent the node with the fewest small agents for its size.
 //! If the agent is spread by a label, the values with the fewest agents of its fleet come first. A
 //! node that is short of disk, sick or on probation, or that has its share of the agent's group,
-//! gets the agent only if no other node is eligible. So does a node that is known to fail the agent.
+//! gets the agent only if no other node is eligible. So does a node that is known to fail the
+//! agent.
 //!
 //! Example: three nodes have 10 GiB each, and their agents request 5, 2 and 0 GiB. A new agent with
 //! 4 GiB goes to the third node. The next one goes to the second, which now has the lowest load.
@@ -226,8 +227,9 @@ impl<'a> Planner<'a> {
         chosen
     }
 
-    /// Like [`Planner::choose_apart`], but never chooses one of the `barred` nodes. Chooses one of the
-    /// `doubtful` nodes only if no other node is eligible, and then as late in that list as possible.
+    /// Like [`Planner::choose_apart`], but never chooses one of the `barred` nodes. Chooses one of
+    /// the `doubtful` nodes only if no other node is eligible, and then as late in that list as
+    /// possible.
     pub fn choose_avoiding(
         &mut self,
         agent: &Agent,

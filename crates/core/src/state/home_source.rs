@@ -74,7 +74,8 @@ impl State {
         }
     }
 
-    /// Changes the record of an agent's writes. The revision stays, because no host reads the record.
+    /// Changes the record of an agent's writes. The revision stays, because no host reads the
+    /// record.
     pub(crate) fn change_writes(&mut self, id: &AgentId, change: impl FnOnce(&mut Writes)) {
         let Some(agent) = self.tables.agents.get_mut(id) else { return };
         let mut writes = agent.writes();

@@ -50,7 +50,8 @@ impl HomeStore {
         Ok(sum)
     }
 
-    /// Reads the copy while its updates go on, so that [`HomeStore::check_copy`] has little to read.
+    /// Reads the copy while its updates go on, so that [`HomeStore::check_copy`] has little to
+    /// read.
     pub fn read_ahead(&self, pace: Pace) -> Digests {
         let mut known = Digests::default();
         // An update may remove a file meanwhile. The check finds real errors again.

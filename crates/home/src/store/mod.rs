@@ -143,7 +143,8 @@ pub enum StoreError {
     },
     /// The files of a state differ from their digest.
     #[error(
-        "the state {state:?} is damaged: choose another one, or `agent home export` it and import what is sound"
+        "the state {state:?} is damaged: choose another one, or `agent home export` it and \
+         import what is sound"
     )]
     Damaged {
         /// `copy` or the name of a point.

@@ -293,8 +293,8 @@ pub fn pending(reason: core::PendingReason, spec: &core::AgentSpec) -> String {
             "its node was lost, and agents are not moved now".into()
         }
         core::PendingReason::HomeOld => {
-            "its newest HOME is on a node that is down or has lost it, and the copies are older than it allows, \
-             are damaged, or may lack acknowledged messages"
+            "its newest HOME is on a node that is down or has lost it, and the copies are older \
+             than it allows, are damaged, or may lack acknowledged messages"
                 .into()
         }
         core::PendingReason::HomeAway => {

@@ -7,7 +7,8 @@ use alloc::{format, vec::Vec};
 
 use super::{Action, Life, State};
 
-/// Time for which a parked agent must be ready until it no longer counts as parked, in milliseconds.
+/// Time for which a parked agent must be ready until it no longer counts as parked, in
+/// milliseconds.
 pub(super) const PROOF_MS: u64 = 10_000;
 
 impl Life {

@@ -5,7 +5,8 @@
 //!
 //! `lease.rs` registers the node, `agent.rs` starts and stops agents, and `homes.rs` keeps the
 //! labels of HOMEs. `service.rs` and `attempts.rs` answer the leader, and `access.rs` the daemon.
-//! `machine.rs` gives the signs of a sick machine. `guests.rs` writes to agents, and notes what is lost.
+//! `machine.rs` gives the signs of a sick machine. `guests.rs` writes to agents, and notes what is
+//! lost.
 
 mod access;
 mod agent;

@@ -34,7 +34,8 @@ use crate::{
 /// Time by which the founding has ended.
 const FOUNDED: Duration = Duration::from_secs(60);
 
-/// Rounds of the copies between two readings of their files, as with `home_check_pause_ms` of 2 min.
+/// Rounds of the copies between two readings of their files, as with `home_check_pause_ms` of 2
+/// min.
 const ROUNDS_PER_CHECK: u32 = 60;
 
 /// The data directories of a cluster that has fleets, and is switched off.

@@ -1,8 +1,8 @@
 //! Chooses the nodes that keep copies of HOMEs.
 //!
-//! A keeper stays until it lacks room, lags, falls sick, or balance moves the copy. A new keeper must
-//! have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal the
-//! agent's node measures the HOME.
+//! A keeper stays until it lacks room, lags, falls sick, or balance moves the copy. A new keeper
+//! must have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal
+//! the agent's node measures the HOME.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -410,8 +410,8 @@ impl Copies {
             .collect()
     }
 
-    /// Returns the agents whose files on `node` nobody needs, because the agent's HOME and a current,
-    /// checked copy are on two other nodes.
+    /// Returns the agents whose files on `node` nobody needs, because the agent's HOME and a
+    /// current, checked copy are on two other nodes.
     pub(super) fn superseded(&self, state: &State, node: NodeId) -> Vec<AgentKey> {
         let inner = self.inner();
         let is_superseded = |id: &&AgentId| {
