@@ -18,8 +18,11 @@ use cluster_tests::{
 };
 
 fn cluster(count: u32, mutant: Option<&'static str>) -> Cluster {
-    Cluster::hosts(count).plant(mutant).form(count, "fast")
+    Cluster::hosts(count).timers(NO_WAIT).plant(mutant).form(count, "fast")
 }
+
+/// An agent whose keeper is lost, too, waits for its node. That would hide an early fence.
+const NO_WAIT: &str = "uncopied_wait_ms = 0";
 
 /// Length of a lease in the profile `fast`, in milliseconds.
 const LEASE_MS: u64 = 3_000;
@@ -66,7 +69,7 @@ fn await_run(cluster: &Cluster, generation: u64) {
 fn leader_and_node_are_lost_together(mutant: Option<&'static str>) -> Vec<Overlap> {
     // A leader that does not wait shows only if the second copy starts before the first lease ends.
     // This profile leaves seconds for that start.
-    let mut cluster = Cluster::hosts(4).plant(mutant).form(4, "default");
+    let mut cluster = Cluster::hosts(4).timers(NO_WAIT).plant(mutant).form(4, "default");
     place(&cluster, 4, 4);
     let leader = cluster.leader();
     cluster.point_at(&(1..=3).filter(|n| *n != leader).collect::<Vec<_>>());

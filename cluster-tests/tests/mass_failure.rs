@@ -17,7 +17,8 @@ fn waits(cluster: &Cluster, name: &str) -> bool {
 #[test]
 fn agents_of_too_many_lost_nodes_wait_for_them_or_for_an_operator() {
     const AGENTS: u32 = 5;
-    let mut cluster = Cluster::formed(5, "fast");
+    // One lost node may be the keeper for the other, which is a second reason to wait.
+    let mut cluster = Cluster::hosts(5).timers("uncopied_wait_ms = 0").form(5, "fast");
     cluster.ok(&["fleet", "create", "f"]);
     for n in 1..=AGENTS {
         let (name, script) = (format!("f/a{n}"), exclusive(&cluster.shared(), &format!("a{n}")));
