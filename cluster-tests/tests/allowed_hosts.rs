@@ -184,7 +184,8 @@ fn a_tunnel_returns_after_a_restart_and_ends_with_its_entry() {
         send(signal);
         internet.await_event(signal, 1);
     }
-    assert!(!cluster.log(1).contains("cutting the open calls"), "a silent tunnel held the daemon");
+    // The server never answers, so the daemon must have waited for as long as it may.
+    assert!(cluster.log(1).contains("cutting the open calls"), "the daemon awaited no answer");
     cluster.ok(&["agent", "update", "f/a", "--remove-host", "www.allowed.test:9"]);
     internet.await_event("KILL\nclosed", 1);
     assert_eq!(cluster.agent("f/a")["pid"], pid);

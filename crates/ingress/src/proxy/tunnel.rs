@@ -2,22 +2,28 @@
 
 use std::{
     io,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
+    time::Instant,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::backend::Outbound;
 
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// Silence after which a stopping daemon closes a tunnel. The connection of a channel never ends by
-/// itself, and new calls wait until the daemon has stopped.
-const DRAIN_SILENCE: Duration = Duration::from_secs(1);
+/// Silence after the server's last byte from which on a stopping daemon closes a tunnel at once.
+/// The proxy cannot read a tunnel, so a shorter silence may be a pause before or in an answer.
+const UNUSED_SILENCE: Duration = Duration::from_secs(60);
 
 /// Silence after which a tunnel ends if one side has closed it, so that a dead agent holds none.
 const HALF_CLOSED_SILENCE: Duration = Duration::from_secs(60);
@@ -33,6 +39,8 @@ pub(crate) struct Tunnels {
 #[derive(Default)]
 struct Traffic {
     writes: AtomicUsize,
+    /// Time of the server's last byte; none if the agent has sent the last byte.
+    answered: Mutex<Option<Instant>>,
     half_closed: CancellationToken,
 }
 
@@ -41,15 +49,23 @@ impl Traffic {
         &self,
         mut from: impl AsyncRead + Unpin,
         mut to: impl AsyncWrite + Unpin,
+        is_answer: bool,
     ) -> io::Result<()> {
         let mut buffer = Vec::<u8>::with_capacity(BUFFER_BYTES);
         while from.read_buf(&mut buffer).await? > 0 {
             to.write_all(&buffer).await?;
             buffer.clear();
             self.writes.fetch_add(1, Relaxed);
+            *self.answered.lock().expect("no holder panics") = is_answer.then(Instant::now);
         }
         self.half_closed.cancel();
         to.shutdown().await
+    }
+
+    async fn is_unused_at(&self, signal: &CancellationToken) -> bool {
+        signal.cancelled().await;
+        let answered = *self.answered.lock().expect("no holder panics");
+        answered.is_some_and(|at| at.elapsed() >= UNUSED_SILENCE)
     }
 
     /// Returns after `signal`, once no byte has passed for `length`.
@@ -75,8 +91,8 @@ impl Tunnels {
                 let agent = agent.await.map_err(io::Error::other)?;
                 let (from_agent, to_agent) = split(TokioIo::new(agent));
                 let (from_server, to_server) = split(stream);
-                let upward = traffic.copy(from_agent, to_server);
-                futures::future::try_join(upward, traffic.copy(from_server, to_agent)).await
+                let upward = traffic.copy(from_agent, to_server, false);
+                futures::future::try_join(upward, traffic.copy(from_server, to_agent, true)).await
             };
             tokio::select! {
                 biased;
@@ -84,7 +100,7 @@ impl Tunnels {
                 () = cutting.cancelled() => {}
                 // Both sides learn of an error by the end of their connection.
                 _ = copying => {}
-                () = traffic.silence(&draining, DRAIN_SILENCE) => {}
+                true = traffic.is_unused_at(&draining) => {}
                 () = traffic.silence(&traffic.half_closed, HALF_CLOSED_SILENCE) => {}
             }
         });
