@@ -65,6 +65,14 @@ fn calls_outlast_a_restart_and_wait_out_a_crash() {
     cluster.start(1);
     assert!(waiting.wait().unwrap().success());
     assert_eq!(held_listener(&cluster), listener);
+    // The guards have just dropped the listener when the daemon stops.
+    cluster.signal_guards(1, "HUP");
+    cluster.end(1, "TERM");
+    assert!(
+        cluster.shell(1, "ss -Hltpe sport = 7403").out.contains(&listener),
+        "the port is closed"
+    );
+    cluster.start(1);
     cluster.wait_ready("f/a", 1, 30);
     assert_eq!(cluster.agent("f/a")["pid"], pid);
 }

@@ -44,6 +44,10 @@ use crate::backend::{Backend, BookUsage};
 /// Longest time for which a call waits for its route, which the leader sends every second.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
 
+/// Longest time for which a call waits until a new daemon has any routes. The keys are not on the
+/// disk, so that can take an election, a registration and the leader's next attempt to connect.
+const FIRST_ROUTES_WAIT: Duration = Duration::from_secs(15);
+
 /// Longest time to read the rest of a refused request.
 const DISCARDING_MAX: Duration = Duration::from_secs(5);
 
@@ -219,6 +223,7 @@ impl Entry {
                 .is_some_and(|it| it.routes.contains_key(route))
         };
         let mut routes = self.routes.subscribe();
+        let _ = timeout(FIRST_ROUTES_WAIT, routes.wait_for(Option::is_some)).await;
         // The caller finds out whether the route has come.
         let _ = timeout(ROUTE_WAIT, routes.wait_for(has_route)).await;
         let why = "no leader has sent this node its routes since its daemon started; try again";

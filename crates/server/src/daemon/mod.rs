@@ -552,6 +552,7 @@ impl Daemon {
             || (ended == Ended::Stopped && on_shutdown == OnShutdown::Keep)
         {
             calls.drain().await;
+            model_port::await_holder(&self.config.guard_dir).await;
         }
         if let Some(voter) = voter {
             voter.raft.transfer_leadership(HANDOVER_TIMEOUT).await;

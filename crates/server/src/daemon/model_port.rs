@@ -16,11 +16,17 @@ use tokio::{io::AsyncReadExt, net::UnixStream, task::spawn_blocking};
 /// Pause between two attempts to give the listener to a guard.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Most looks of a stopping daemon for a guard with the listener.
+const HOLDER_LOOKS_MAX: u32 = 5;
+
+fn sockets_below(guard_dir: &Path) -> [PathBuf; 3] {
+    AgentClass::ALL.map(|class| guard_dir.join(class.as_str()).join(port::SOCKET))
+}
+
 /// Returns the listener of the previous daemon, or binds the port. From then on, each guard below
 /// `guard_dir` gets a copy.
 pub(super) async fn open(guard_dir: PathBuf, number: u16) -> io::Result<TcpListener> {
-    let sockets: [PathBuf; 3] =
-        AgentClass::ALL.map(|class| guard_dir.join(class.as_str()).join(port::SOCKET));
+    let sockets: [PathBuf; 3] = sockets_below(&guard_dir);
     let asked: [PathBuf; 3] = sockets.clone();
     // The node's address may have changed since the previous daemon.
     let has_port = move |it: &TcpListener| it.local_addr().is_ok_and(|it| it.port() == number);
@@ -33,6 +39,19 @@ pub(super) async fn open(guard_dir: PathBuf, number: u16) -> io::Result<TcpListe
         tokio::spawn(keep_deposited(socket, copy.clone()));
     }
     Ok(listener)
+}
+
+/// Waits until a guard holds the listener. An upgrade makes the guards drop their copies just
+/// before it stops the daemon, and the kernel would then refuse the calls of agents.
+pub(super) async fn await_holder(guard_dir: &Path) {
+    for _ in 0..HOLDER_LOOKS_MAX {
+        let sockets = sockets_below(guard_dir);
+        let is_held = spawn_blocking(move || sockets.iter().any(|it| port::fetch(it).is_some()));
+        if is_held.await.unwrap_or(false) {
+            return;
+        }
+        tokio::time::sleep(2 * PAUSE).await;
+    }
 }
 
 async fn keep_deposited(socket: PathBuf, listener: Arc<TcpListener>) {
