@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use fleet_proto::request_rule::RequestRule;
+use fleet_proto::request_rule::{RequestRule, is_unambiguous};
 use fleet_types::limits::ROUTE_TIMEOUT_S_MAX;
 use futures::stream;
 use http::{
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     Body, Entry, Error,
-    answer::{Refusal, error_text, whole},
+    answer::Refusal,
     attempt::why_unreachable,
     faults::{Cause, Fault},
     formats,
@@ -35,6 +35,9 @@ pub(super) const PREFIX: &str = "/routes/";
 
 /// Longest time until the answer begins, which includes the upload.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(ROUTE_TIMEOUT_S_MAX as u64);
+
+/// Size of the blocks in which the body of a refusal is masked.
+const REFUSAL_BLOCK_BYTES: usize = 256 << 10;
 
 /// Headers of an answer that describe the connection, or that offer the agent a login of its own.
 const WITHHELD_HEADERS: [HeaderName; 8] = [
@@ -52,14 +55,23 @@ const WITHHELD_HEADERS: [HeaderName; 8] = [
 pub(super) fn admit(target: &Target<'_>, head: &Parts, path: &str) -> Result<Request<()>, Refusal> {
     let route = target.route;
     let ruled_path = if path.is_empty() { "/" } else { path };
+    if !is_unambiguous(ruled_path) {
+        let why = format!(
+            "route {} does not allow {ruled_path:.200}, because servers read such a path in \
+             different ways: avoid dot segments, doubled slashes and the signs \\ ; % ? and #, \
+             also as %5C, %3B, %25, %3F and %23; no entry of `allow` changes that",
+            target.subject.route
+        );
+        return Err(Refusal::new(StatusCode::FORBIDDEN, "request_not_allowed", why));
+    }
     let mut rules = route.allow.iter().filter_map(|it| RequestRule::parse(it));
     // Several web frameworks take the method from this parameter.
     let names_method = formats::parameters(&head.uri)
         .any(|(name, _)| percent_decode_str(name).decode_utf8_lossy() == "_method");
     if names_method || !rules.any(|rule| rule.allows(head.method.as_str(), ruled_path)) {
         let why = format!(
-            "route {} does not allow {} {ruled_path:.200}: it allows {}, without dot segments, \
-             doubled slashes or the parameter _method; an admin can extend `allow`",
+            "route {} does not allow {} {ruled_path:.200}: it allows {}, without the parameter \
+             _method; an admin can extend `allow`",
             target.subject.route,
             head.method,
             route.allow.join(", ")
@@ -104,14 +116,25 @@ fn localise_links(headers: &mut HeaderMap, target: &Target<'_>, of_agent: &Parts
 }
 
 /// Streams a body without the keys. An error breaks the agent's connection.
-fn masked(body: Incoming, masks: Masks) -> Body {
-    let frames = stream::try_unfold(Some((body, masks)), |rest| async {
+///
+/// A refusal may quote a part of a key. Such parts are searched in large blocks, because a part
+/// that spans two blocks may stay.
+fn masked(body: Incoming, masks: Masks, is_refusal: bool) -> Body {
+    let frames = stream::try_unfold(Some((body, masks)), move |rest| async move {
         let Some((mut body, mut masks)) = rest else { return Ok::<_, Error>(None) };
-        let frame = body.frame().await.transpose()?;
-        let is_last = frame.is_none();
-        let piece: Bytes = frame.and_then(|it| it.into_data().ok()).unwrap_or_default();
-        let passing = Frame::data(masks.pass(piece, is_last));
-        Ok(Some((passing, (!is_last).then_some((body, masks)))))
+        let mut block = Vec::new();
+        let is_last = loop {
+            let Some(frame) = body.frame().await.transpose()? else { break true };
+            block.extend_from_slice(&frame.into_data().unwrap_or_default());
+            if !is_refusal || block.len() >= REFUSAL_BLOCK_BYTES {
+                break false;
+            }
+        };
+        let mut passing = masks.pass(block.into(), is_last);
+        if is_refusal {
+            passing = masks.without_pieces(passing.into()).into();
+        }
+        Ok(Some((Frame::data(passing), (!is_last).then_some((body, masks)))))
     });
     StreamBody::new(frames).boxed_unsync()
 }
@@ -133,12 +156,7 @@ async fn answer_for_agent(
         let text = masks.pass(Bytes::copy_from_slice(value.as_bytes()), true);
         *value = HeaderValue::from_bytes(&text).expect("stars keep a header valid");
     }
-    let mut response = Response::new(if head.status.as_u16() < 400 {
-        masked(body, masks)
-    } else {
-        head.headers.remove(header::CONTENT_LENGTH);
-        whole(masks.without_pieces(error_text(body).await))
-    });
+    let mut response = Response::new(masked(body, masks, head.status.as_u16() >= 400));
     *response.status_mut() = head.status;
     *response.headers_mut() = head.headers;
     response

@@ -103,3 +103,15 @@ fn a_plain_route_needs_valid_rules_and_an_admin() {
         assert!(refusal.message().contains("only an admin may set the route main"), "{refusal:?}");
     });
 }
+
+#[test]
+fn a_long_refusal_arrives_whole_and_an_odd_path_gets_its_cause() {
+    run(async |bed| {
+        let server =
+            Server::start(|_| Response::builder().status(422).body("x".repeat(600_000)).unwrap())
+                .await;
+        let agent = agent_with(bed, &[("main", plain(&server))]).await;
+        assert_eq!(agent.get("/routes/main/open/a").await.body.len(), 600_000);
+        assert!(agent.get("/routes/main/open/%23general").await.body.contains("? and #"));
+    });
+}
