@@ -1,6 +1,9 @@
 //! Describes the calls in OpenAPI 3.1, with the comments of the protos.
 
-use std::{collections::HashMap, sync::LazyLock};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::LazyLock,
+};
 
 use fleet_proto::json::pool;
 use hyper::body::Bytes;
@@ -64,11 +67,27 @@ fn reference(section: &str, name: &str) -> Value {
     json!({"$ref": format!("#/components/{section}/{name}")})
 }
 
+fn is_request(kind: &MessageDescriptor) -> bool {
+    kind.package_name() == "fleet.v1" && kind.name().ends_with("Request")
+}
+
+fn add_parts(kind: &MessageDescriptor, parts: &mut HashSet<String>) {
+    for field in kind.fields() {
+        if let Kind::Message(part) = field.kind()
+            && parts.insert(part.full_name().into())
+        {
+            add_parts(&part, parts);
+        }
+    }
+}
+
 /// Collects the schemas that the calls use.
 struct Writer {
     /// The comments, by the name of their file and their place in its descriptor.
     comments: HashMap<(String, Vec<i32>), String>,
     schemas: Map<String, Value>,
+    /// Full names of the messages that can be a part of a request.
+    parts_of_requests: HashSet<String>,
 }
 
 impl Writer {
@@ -81,7 +100,15 @@ impl Writer {
                 comments.insert((file.name().to_owned(), place.path.clone()), text);
             }
         }
-        Self { comments, schemas: Map::from_iter([("Error".to_owned(), error_schema())]) }
+        let mut parts_of_requests = HashSet::new();
+        for request in pool().all_messages().filter(is_request) {
+            add_parts(&request, &mut parts_of_requests);
+        }
+        Self {
+            comments,
+            parts_of_requests,
+            schemas: Map::from_iter([("Error".to_owned(), error_schema())]),
+        }
     }
 
     fn comment(&self, file: &FileDescriptor, place: &[i32]) -> &str {
@@ -114,7 +141,30 @@ impl Writer {
         let properties: Map<String, Value> =
             kind.fields().map(|it| (it.json_name().to_owned(), self.field(&it))).collect();
         let description: &str = self.comment(&kind.parent_file(), kind.path());
-        json!({"type": "object", "description": description, "properties": properties})
+        let required: Vec<String> = kind
+            .fields()
+            .filter(|it| self.is_required(it))
+            .map(|it| it.json_name().into())
+            .collect();
+        json!({
+            "type": "object",
+            "description": description,
+            "properties": properties,
+            "required": required,
+        })
+    }
+
+    fn is_required(&self, field: &FieldDescriptor) -> bool {
+        let message = field.parent_message();
+        // An update with a mask may leave out any field of a part.
+        if self.parts_of_requests.contains(message.full_name()) {
+            return false;
+        }
+        if is_request(message) {
+            return self.comment(&field.parent_file(), field.path()).contains("Required.");
+        }
+        // Responses include default values.
+        !field.supports_presence()
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Value {
