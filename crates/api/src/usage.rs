@@ -174,7 +174,10 @@ impl UsageService for Api {
         let selection: Selection = Selection { today, period, days, reprice: request.reprice };
         let agents: BTreeSet<AgentId> = self.billed_agents(fleet.as_ref(), &selection).await;
         if let Some(fleet) = fleet.as_ref().filter(|_| agents.is_empty())
-            && !self.raft.read(|state| state.fleets().contains_key(fleet))
+            && !self.raft.read(|state| {
+                state.fleets().contains_key(fleet)
+                    || state.tenancy(fleet).is_some_and(|it| it.purge > 0)
+            })
         {
             return Err(from_rejection(&Rejection::FleetUnknown(fleet.clone())));
         }
