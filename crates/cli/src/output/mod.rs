@@ -73,7 +73,7 @@ pub fn columns(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> 
 pub fn sheet(facts: &[(&str, String)]) -> String {
     let line = |(name, fact): &(&str, String)| match fact.starts_with('\n') {
         true => format!("{name}{fact}"),
-        false => format!("{name:<13}{fact}"),
+        false => format!("{name:<12} {fact}"),
     };
     let known = facts.iter().filter(|(_, fact)| !fact.is_empty());
     known.map(line).collect::<Vec<_>>().join("\n")
