@@ -308,7 +308,8 @@ impl Budgets {
         let mut facts = facts.clone();
         facts.largest_answer = self.answers.lock().expect("no holder panics").of(agent);
         // An agent that leaves such a stream must not escape its budget.
-        if facts.is_background && facts.is_stream {
+        // Without a recent answer, nothing says that the answers are short.
+        if facts.is_background && facts.is_stream || facts.largest_answer == 0 {
             facts.expect_longest_answer();
         }
         Ok(facts)

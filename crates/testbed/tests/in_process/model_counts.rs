@@ -237,9 +237,10 @@ fn calls_without_a_limit_reserve_by_the_recent_answers_of_their_agent() {
         create_fleet(bed, "long", modest, &ANSWER.replace("1000", "30000"), 2000).await;
         let short = create_caller(bed, "short/a", 1).await;
         let long = create_caller(bed, "long/a", 1).await;
-        long.post(PATH, &question).await.json(200);
+        // The first call of each agent runs alone.
+        assert_eq!(ten(&short).await, (10, 4));
         assert_eq!(ten(&short).await, (10, 2));
-        assert_eq!(ten(&long).await, (3, 6));
+        assert_eq!(ten(&long).await, (4, 8));
     });
 }
 
