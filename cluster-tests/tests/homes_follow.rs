@@ -134,6 +134,8 @@ fn with_diary(cluster: &Cluster, options: &[&str]) -> (u32, u32) {
 fn slow_an_agent_waits_rather_than_forget_what_it_did() {
     let mut cluster = Cluster::formed(3, "fast");
     let (node, keeper) = with_diary(&cluster, &["--home-copy-age", "2s"]);
+    // The leader would otherwise make the third node the keeper.
+    cluster.ok(&["node", "drain", &format!("n{}", 6 - node - keeper)]);
     // The copy stays behind, because its node no longer reaches the agent's node.
     cluster.part(node, keeper);
     until(60, "an old copy", || {
