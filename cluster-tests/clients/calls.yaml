@@ -23,6 +23,7 @@ fill:
   - [PlanManifest, &manifest {manifest: "fleets: {m: {agents: {a: {runtime: command, command: [cat]}}}}"}]
   - [ApplyManifest, *manifest]
   - [ExportManifest, {}]
+  - [ClaimFleets, {names: [fleets/m], digests: ["1"]}]
   - [WaitForAgents, &in_f {parent: fleets/f}]
   - [WatchWait, {agents: *in_f}]
   - [SendMessage, {name: fleets/f/agents/a, text: hello}]

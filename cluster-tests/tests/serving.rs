@@ -336,7 +336,8 @@ fn an_unanswered_message_is_named_and_only_a_wrong_password_fails_a_change() {
     let (code, said) = apply(&cluster, "model: small, channels: {chat: good, phone: wrong}");
     assert!(code == 1 && said.contains("phone cannot log in"), "{said}");
     let (code, said) = apply(&cluster, "model: small, channels: {chat: good, phone: away}");
-    assert_eq!(code, 0, "{said}");
+    // The change passes, and only the verdict names the outage.
+    assert!(code == 1 && said.contains("1 of 1 agents changed"), "{said}");
 
     // A revoked password blocks no other change, but another wrong password is no cure.
     owe(json!({"login_refused": true}));

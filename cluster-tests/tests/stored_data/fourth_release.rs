@@ -141,7 +141,8 @@ fn data_is_opened_whole() {
     configure_listener(&cluster);
     start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
     cluster.wait_active(3);
-    assert!(!cluster.ok(&["compatibility", "show"]).contains("true"));
+    // Only the behaviours that 0.5.0 reversed are on.
+    assert_eq!(cluster.ok(&["compatibility", "show"]).matches("true").count(), 5);
     assert_eq!(note(&cluster, "kept/shell"), "memory of shell");
     assert_same_export(&cluster, &stored);
     assert_home_of_follow(&cluster, "kept/follow", "after the backups");

@@ -3,10 +3,9 @@
 //! Problem: clients up to release 0.4.0 state no version. Their newest field shows the version,
 //! except in the request that clears the last such field.
 //!
-//! Choice: in doubt a field stays, because a lost budget does more harm than a remaining one, and
-//! a program can name the field in a mask. The command line of 0.4.0 cannot do that for manifests
-//! and routes, so the server recognises its requests. Earlier command lines send the same bytes,
-//! and the setting `cautious_updates` decides between them.
+//! Choice: with the setting `updates_clear_fields`, such a client counts as 0.4.0 at least. A
+//! cluster that comes from 0.5.0 keeps that release's rule: in doubt a field stays, unless the
+//! request looks like one of the command line. `cautious_updates` keeps the field in any case.
 
 use fleet_core::State;
 use fleet_proto::{
@@ -45,7 +44,7 @@ impl ClientVersion {
     pub(crate) fn check_echo(&mut self, expected: &v1::Fleet, sent: &v1::Fleet) {
         let completed = |version: u32| {
             let mut fleet: v1::Fleet = sent.clone();
-            keep(expected, &mut fleet, version);
+            keep("", expected, &mut fleet, version);
             fleet
         };
         self.may_be_command_line =
@@ -54,31 +53,40 @@ impl ClientVersion {
 }
 
 /// Gives a specification the present values of the fields that are later than `version`.
-pub(crate) fn keep_in_spec(old: &v1::AgentSpec, new: &mut v1::AgentSpec, version: u32) {
+pub(crate) fn keep_in_spec(
+    path: &str,
+    old: &v1::AgentSpec,
+    new: &mut v1::AgentSpec,
+    version: u32,
+) -> Vec<String> {
     let stated: Option<v1::Resources> = new.requests;
-    keep(old, new, version);
-    drop_outdated_rest(old.requests, stated, &mut new.requests);
+    let paths = keep(path, old, new, version);
+    drop_outdated_rest(old.requests, stated, &mut new.requests, paths)
 }
 
 /// Gives a fleet the present values of the fields that are later than `version`.
-pub(crate) fn keep_in_fleet(old: &v1::Fleet, new: &mut v1::Fleet, version: u32) {
+pub(crate) fn keep_in_fleet(old: &v1::Fleet, new: &mut v1::Fleet, version: u32) -> Vec<String> {
     let stated: Option<v1::Resources> = new.requests;
-    keep(old, new, version);
-    drop_outdated_rest(old.requests, stated, &mut new.requests);
+    let paths = keep("fleet", old, new, version);
+    drop_outdated_rest(old.requests, stated, &mut new.requests, paths)
 }
 
-/// Drops a kept resting memory if the requested memory changes, of which it is a part.
+/// Drops a kept resting memory if the requested memory changes, of which it is a part. Returns
+/// the `paths` that stay kept.
 fn drop_outdated_rest(
     old: Option<v1::Resources>,
     stated: Option<v1::Resources>,
     kept: &mut Option<v1::Resources>,
-) {
+    mut paths: Vec<String>,
+) -> Vec<String> {
     let stated: v1::Resources = stated.unwrap_or_default();
     if let Some(kept) = kept
         && stated.memory_bytes != old.unwrap_or_default().memory_bytes
     {
         kept.resting_memory_bytes = stated.resting_memory_bytes;
+        paths.retain(|it| !it.ends_with(".resting_memory_bytes"));
     }
+    paths
 }
 
 impl Api {
@@ -89,12 +97,15 @@ impl Api {
         stated: u32,
         request_id: &str,
     ) -> ClientVersion {
+        let settings = self.raft.read(State::compatibility);
+        let is_trusted = stated == 0 && settings.updates_clear_fields && !settings.cautious_updates;
+        let stated = if is_trusted { LAST_UNSTATED } else { stated };
         let user_agent = request.metadata().get("user-agent");
         let may_be_command_line: bool = stated == 0
             && user_agent.is_some_and(|it| it.as_bytes().starts_with(COMMAND_LINE_AGENT))
             && request_id.len() == COMMAND_LINE_ID_DIGITS
             && request_id.bytes().all(|digit| digit.is_ascii_hexdigit())
-            && !self.raft.read(State::compatibility).cautious_updates;
+            && !settings.cautious_updates;
         ClientVersion { shown: version_of_request(request.get_ref(), stated), may_be_command_line }
     }
 }

@@ -89,17 +89,18 @@ impl Api {
         &self,
         mut new: v1::Schedule,
         version: u32,
-    ) -> Result<v1::Schedule, Status> {
+    ) -> Result<(v1::Schedule, Vec<String>), Status> {
         let key = parse_name("schedule.name", &new.name)?;
         let old =
             self.read(|state| state.schedules().get(&key).map(|it| convert::schedule(it))).await?;
+        let mut kept = Vec::new();
         if let Some(mut old) = old {
             if !old.attempts_stated {
                 old.attempts_max = 0;
             }
-            fleet_proto::later_fields::keep(&old, &mut new, version);
+            kept = fleet_proto::later_fields::keep("schedule", &old, &mut new, version);
         }
-        Ok(new)
+        Ok((new, kept))
     }
 
     fn text_of(&self, terms: &ScheduleTerms) -> Option<String> {
@@ -122,7 +123,8 @@ impl ScheduleService for Api {
         let client = self.client_version(&request, message.api_version, &message.request_id);
         let mut request = request.into_inner();
         let stated = request.schedule.get_or_insert_default();
-        let completed = self.completed_schedule(stated.clone(), client.assumed()).await?;
+        let (completed, kept_fields) =
+            self.completed_schedule(stated.clone(), client.assumed()).await?;
         let (key, terms) = self.parse_schedule(&completed)?;
         // The log holds a hash of the request, from which a reader could guess a short prompt.
         stated.text =
@@ -139,6 +141,7 @@ impl ScheduleService for Api {
         }
         let next_times = std::iter::successors(Some(next), |time| times.after(*time));
         let response = v1::SetScheduleResponse {
+            kept_fields,
             next_times: next_times.take(3).map(|time| times.show(time)).collect(),
             warnings: warnings(&terms.cron),
             attempts_max: terms.of_task(&key.1).failures_max,

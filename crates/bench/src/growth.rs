@@ -49,6 +49,7 @@ impl Grown {
             operation,
             audit: None,
             by_admin: false,
+            planned_at: None,
         };
         apply(&mut self.state, self.index, &command)?;
         self.state.take_changed();

@@ -94,8 +94,11 @@ pub fn code_of(error: &anyhow::Error) -> u8 {
         return refused.exit;
     }
     if let Some(refusal) = error.downcast_ref::<Refusal>() {
-        let has_failed = refusal.reason == CHANGE_FAILED;
-        return if has_failed { 1 } else { of_status(&Status::new(refusal.code, "")) };
+        return match refusal.reason.as_str() {
+            CHANGE_FAILED | "AGENT_FAILED" => 1,
+            "WAIT_TIMED_OUT" => 7,
+            _ => of_status(&Status::new(refusal.code, "")),
+        };
     }
     if error.downcast_ref::<TimedOut>().is_some() {
         return 7;

@@ -83,10 +83,21 @@ impl Bearer {
     }
 }
 
+/// The header with the revision against which a step of an apply was planned.
+pub const PLANNED_AT_HEADER: &str = "fleet-planned-at";
+
+tokio::task_local! {
+    /// The value of [`PLANNED_AT_HEADER`] for all calls of a task, so that no step can lack it.
+    pub static PLANNED_AT: Option<u64>;
+}
+
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         for (name, value) in &self.0 {
             request.metadata_mut().insert(*name, value.clone());
+        }
+        if let Ok(Some(revision)) = PLANNED_AT.try_with(|it| *it) {
+            request.metadata_mut().insert(PLANNED_AT_HEADER, revision.into());
         }
         Ok(request)
     }

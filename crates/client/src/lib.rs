@@ -46,7 +46,9 @@ pub use channel::{
     connect_with_rare_pings, connect_with_small_packets,
 };
 pub use context::{Context, ContextError};
-pub use grant::{Bearer, GrantToken, InvalidGrantToken, Link, with_token};
+pub use grant::{
+    Bearer, GrantToken, InvalidGrantToken, Link, PLANNED_AT, PLANNED_AT_HEADER, with_token,
+};
 pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, check_join, join};
 pub use relay::{Relay, Sender};

@@ -19,12 +19,12 @@ use std::{
 use fleet_core::{
     Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
     model::AuditNote,
-    rules::{RULES_OF_BOUNDS, RULES_OF_GRANTS},
+    rules::{RULES_OF_BOUNDS, RULES_OF_CLAIMS, RULES_OF_GRANTS},
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_raft::{Node, ProposeError, RaftStatus};
 use fleet_runtime::clock;
-use fleet_types::{NodeId, limits};
+use fleet_types::{NodeId, Revision, limits};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -64,6 +64,8 @@ tokio::task_local! {
     pub static AUDIT: RefCell<Option<AuditNote>>;
     /// Says whether an admin has made the call that this task answers.
     pub(crate) static BY_ADMIN: bool;
+    /// The revision against which the call that this task answers was planned.
+    pub(crate) static PLANNED_AT: Option<Revision>;
     /// The fleet whose grant or agent has made the call that this task answers.
     pub(crate) static OF_FLEET: Option<fleet_types::FleetName>;
 }
@@ -95,6 +97,7 @@ struct Job {
     reply: oneshot::Sender<Result<Outcome, Status>>,
     audit: Option<Box<AuditNote>>,
     by_admin: bool,
+    planned_at: Option<Revision>,
     /// Counts the command against the share of its fleet, also after its caller has hung up.
     _place: Option<Place>,
 }
@@ -200,7 +203,9 @@ impl Proposer {
         let place =
             fleet.map(|it| self.places.take(Some(&it)).ok_or_else(overloaded)).transpose()?;
         let by_admin = is_by_admin();
-        let job = Job { term, request, bytes, build, reply, audit, by_admin, _place: place };
+        let planned_at = PLANNED_AT.try_with(|it| *it).ok().flatten();
+        let job =
+            Job { term, request, bytes, build, reply, audit, by_admin, planned_at, _place: place };
         self.jobs.try_send(job).map_err(|_| overloaded())?;
         let answer = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
             let why = format!("no majority of the voters stored the command within {PATIENCE:?}");
@@ -280,7 +285,15 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                         let audit = job.audit.filter(|_| is_audited);
                         let by_admin: bool = job.by_admin && rules >= RULES_OF_BOUNDS;
                         let request: Option<Request> = job.request;
-                        commands.push(Command { at, request, operation, audit, by_admin });
+                        let planned_at = job.planned_at.filter(|_| rules >= RULES_OF_CLAIMS);
+                        commands.push(Command {
+                            at,
+                            request,
+                            operation,
+                            audit,
+                            by_admin,
+                            planned_at,
+                        });
                     }
                     Err(refusal) => {
                         // A caller that hung up does not want its answer.
@@ -303,18 +316,26 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
         }
         let committed = timed(raft.propose(term, rules, &commands)).await;
         gathering.note_entry(commands.len() + waiting.len() + queue.len());
-        match committed {
-            Ok(results) => {
-                let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
-                for (reply, result) in replies.into_iter().zip(results) {
-                    // A caller that hung up does not want its answer.
-                    let _ = reply.send(result.map_err(refusal));
-                }
+        answer(&raft, replies, committed);
+    }
+}
+
+fn answer(
+    raft: &Node,
+    replies: Vec<oneshot::Sender<Result<Outcome, Status>>>,
+    committed: Result<Vec<Result<Outcome, Rejection>>, ProposeError>,
+) {
+    match committed {
+        Ok(results) => {
+            let refusal = |rejection| raft.read(|state| from_rejection_in(state, &rejection));
+            for (reply, result) in replies.into_iter().zip(results) {
+                // A caller that hung up does not want its answer.
+                let _ = reply.send(result.map_err(refusal));
             }
-            Err(error) => {
-                for reply in replies {
-                    let _ = reply.send(Err(failed(&error)));
-                }
+        }
+        Err(error) => {
+            for reply in replies {
+                let _ = reply.send(Err(failed(&error)));
             }
         }
     }

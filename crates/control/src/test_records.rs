@@ -42,8 +42,14 @@ pub fn state() -> State {
     let mut state = State::default();
     let operations = [Operation::InitCluster(init), Operation::RegisterNode(register)];
     for (index, operation) in (1..).zip(operations) {
-        let command =
-            Command { at: Timestamp(1), request: None, operation, audit: None, by_admin: false };
+        let command = Command {
+            at: Timestamp(1),
+            request: None,
+            operation,
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+        };
         apply(&mut state, index, &command).expect("an outcome");
     }
     state

@@ -200,6 +200,10 @@ pub const RULES_OF_BACKUP_CA: u32 = 11;
 /// whether parked agents are tried again.
 pub const RULES_OF_OUTCOMES: u32 = 12;
 
+/// First version that orders the applies of a fleet, and that stores a fleet's number of shares
+/// and the behaviours of release 0.4.0.
+pub const RULES_OF_CLAIMS: u32 = 12;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

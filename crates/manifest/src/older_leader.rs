@@ -8,10 +8,13 @@ use fleet_core::rules::{RULES, RULES_OF_BUNDLES, RULES_OF_GRANTS};
 use fleet_proto::{
     convert::{
         api::parse_agent_spec,
+        compatibility,
         models::parse_models,
         placement::{Stated, parse_wants},
     },
-    v1::{AgentSpec, Fleet, GetCallerRequest, grant_service_client::GrantServiceClient},
+    v1::{
+        AgentSpec, Compatibility, Fleet, GetCallerRequest, grant_service_client::GrantServiceClient,
+    },
 };
 use tonic::{Code, Status};
 
@@ -58,6 +61,12 @@ pub async fn require_hosting(client: &Client) -> Result<(), Status> {
 /// Fails if the leader would drop the CA of a target for backups.
 pub async fn require_backup_ca(client: &Client) -> Result<(), Status> {
     require(client, fleet_core::rules::RULES_OF_BACKUP_CA).await
+}
+
+/// Fails if the leader would drop a setting for compatibility.
+pub async fn require_settings(client: &Client, stated: Compatibility) -> Result<(), Status> {
+    let command = fleet_core::Operation::SetCompatibility(compatibility::parse(stated));
+    require(client, command.min_rules()).await
 }
 
 /// Fails unless the leader knows all settings of these fleets and agents.

@@ -23,12 +23,14 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn new(code: Code, reason: &str, text: String) -> Self {
+    /// Returns a refusal without metadata.
+    pub fn new(code: Code, reason: &str, text: String) -> Self {
         Self { code, reason: reason.into(), text, metadata: Vec::new() }
     }
 
     /// Adds an entry to the metadata, unless its value is empty.
-    pub(crate) fn with(mut self, key: &'static str, value: String) -> Self {
+    #[must_use]
+    pub fn with(mut self, key: &'static str, value: String) -> Self {
         if !value.is_empty() {
             self.metadata.push((key, value));
         }
@@ -67,4 +69,16 @@ pub(crate) fn why(status: &Status) -> String {
     };
     let reason = reason(status).unwrap_or_else(|| format!("{:?}", status.code()));
     format!("{why} [{reason}]")
+}
+
+impl From<Status> for Refusal {
+    fn from(status: Status) -> Self {
+        Self::after(&status, why(&status))
+    }
+}
+
+impl From<anyhow::Error> for Refusal {
+    fn from(error: anyhow::Error) -> Self {
+        error.downcast::<Status>().map_or_else(|other| Self::of(&other), Self::from)
+    }
 }

@@ -1,6 +1,12 @@
 //! The connection of one plan, apply or export, and the receivers of its messages.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    collections::HashSet,
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
 use anyhow::Result;
 use fleet_client::{Client, call};
@@ -35,6 +41,21 @@ impl<'a> Session<'a> {
     #[must_use]
     pub fn reading_at_most(self, read_bytes_max: usize) -> Self {
         Self { read_bytes_max, ..self }
+    }
+
+    /// Returns a session for one comparison, with the whole limit.
+    pub(crate) fn anew<'b>(&'b self, note: Note<'b>) -> Session<'b> {
+        Session::new(self.client, note, self.progress).reading_at_most(self.read_bytes_max)
+    }
+
+    /// Returns a receiver that passes each note on only once.
+    pub(crate) fn without_repeats(&self) -> impl Fn(String) + Sync + '_ {
+        let told: Mutex<HashSet<String>> = Mutex::default();
+        move |line| {
+            if told.lock().expect("no holder panics").insert(line.clone()) {
+                self.note(line);
+            }
+        }
     }
 
     pub(crate) fn note(&self, line: String) {

@@ -7,6 +7,7 @@
 //! lists the released fields, so a new field has the newest version without any step by its author.
 //!
 //! Guarantee: [`keep`] restores every unset field above the client's version, at any depth.
+//! The only exception are the keys of a route that gets another address.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -36,6 +37,20 @@ fn version_of(field: &FieldDescriptor) -> u32 {
     RELEASED.get(field.full_name()).copied().unwrap_or(API_VERSION)
 }
 
+/// Fields of a fleet that only the server sets.
+pub const FLEET_OUTPUT: [&str; 5] =
+    ["agents", "create_time", "revision", "in_force", "values_hidden"];
+
+/// Returns whether an update ignores a field. Clients send such fields back without knowing them.
+fn is_output(field: &FieldDescriptor) -> bool {
+    match field.parent_message().name() {
+        "Agent" => !matches!(field.name(), "name" | "spec" | "etag"),
+        "Fleet" => FLEET_OUTPUT.contains(&field.name()),
+        "Schedule" => matches!(field.name(), "warnings" | "attempts_stated"),
+        _ => false,
+    }
+}
+
 fn dynamic<M: Name>(message: &M) -> DynamicMessage {
     DynamicMessage::decode(descriptor(&M::full_name()), message.encode_to_vec().as_slice())
         .expect("an encoded message decodes by its own descriptor")
@@ -45,7 +60,7 @@ fn newest_in(value: &Value) -> u32 {
     let newest: Option<u32> = match value {
         Value::Message(message) => message
             .fields()
-            .filter(|(field, _)| field.name() != "api_version")
+            .filter(|(field, _)| field.name() != "api_version" && !is_output(field))
             .map(|(field, value)| version_of(&field).max(newest_in(value)))
             .max(),
         Value::List(items) => items.iter().map(newest_in).max(),
@@ -77,47 +92,62 @@ pub fn version_of_mask<M: Name>(paths: &[String]) -> u32 {
     newest
 }
 
-/// Gives each unset field of `new` that is later than `version` its value in `old`.
+/// Gives each unset field of `new` that is later than `version` its value in `old`. Returns the
+/// paths of these fields, each below `path`.
 ///
 /// An entry that `new` lacks in a map stays removed, with all its fields.
-pub fn keep<M: Name + Default>(old: &M, new: &mut M, version: u32) {
+pub fn keep<M: Name + Default>(path: &str, old: &M, new: &mut M, version: u32) -> Vec<String> {
     if version >= API_VERSION {
-        return;
+        return Vec::new();
     }
     let mut merged: DynamicMessage = dynamic(new);
-    if restore(&dynamic(old), &mut merged, version) {
+    let kept = restore(path, &dynamic(old), &mut merged, version);
+    if !kept.is_empty() {
         *new = merged.transcode_to().expect("the same type");
     }
+    kept
 }
 
-/// Returns whether `new` has got a value.
-fn restore(old: &DynamicMessage, new: &mut DynamicMessage, version: u32) -> bool {
-    let mut is_changed = false;
+fn restore(
+    path: &str,
+    old: &DynamicMessage,
+    new: &mut DynamicMessage,
+    version: u32,
+) -> Vec<String> {
+    let differs = |name: &&str| old.get_field_by_name(name) != new.get_field_by_name(name);
+    let has_new_address = ["url", "target_agent"].iter().any(differs);
+    let mut kept = Vec::new();
     for (field, present) in old.fields() {
+        if is_output(&field) || has_new_address && field.name() == "secret_headers" {
+            continue;
+        }
+        let path = format!("{path}.{}", field.name());
         if version_of(&field) > version && !new.has_field(&field) {
             new.set_field(&field, present.clone());
-            is_changed = true;
+            kept.push(path);
             continue;
         }
         let mut stated: Value = new.get_field(&field).into_owned();
-        if restore_below(present, &mut stated, version) {
+        let below = restore_below(&path, present, &mut stated, version);
+        if !below.is_empty() {
             new.set_field(&field, stated);
-            is_changed = true;
+            kept.extend(below);
         }
     }
-    is_changed
+    kept.sort();
+    kept
 }
 
-fn restore_below(old: &Value, new: &mut Value, version: u32) -> bool {
+fn restore_below(path: &str, old: &Value, new: &mut Value, version: u32) -> Vec<String> {
     match (old, new) {
-        (Value::Message(old), Value::Message(new)) => restore(old, new, version),
+        (Value::Message(old), Value::Message(new)) => restore(path, old, new, version),
         (Value::Map(old), Value::Map(new)) => {
-            let mut is_changed = false;
-            for (key, stated) in new {
-                is_changed |= old.get(key).is_some_and(|it| restore_below(it, stated, version));
-            }
-            is_changed
+            let entries = new.iter_mut().filter_map(|(key, stated)| {
+                let path = format!("{path}.{}", key.as_str().unwrap_or_default());
+                Some(restore_below(&path, old.get(key)?, stated, version))
+            });
+            entries.flatten().collect()
         }
-        _ => false,
+        _ => Vec::new(),
     }
 }

@@ -548,8 +548,14 @@ fn stored_bytes_stay_what_they_are() {
         let rules = operation.min_rules().max(8);
         let audit = matches!(operation, Op::RecordAccess(_)).then(|| Box::new(team::note()));
         let by_admin = matches!(operation, Op::PurgeFleet(_));
-        let commands =
-            vec![core::Command { at: Timestamp(7), request, operation, audit, by_admin }];
+        let commands = vec![core::Command {
+            at: Timestamp(7),
+            request,
+            operation,
+            audit,
+            by_admin,
+            planned_at: None,
+        }];
         let bytes = encode_batch(rules, &commands);
         assert_eq!(decode_batch(&bytes).unwrap().0, rules);
         assert_eq!(decoded(&bytes).unwrap(), commands);
@@ -594,8 +600,14 @@ fn dynamic(pool: &DescriptorPool, message: &str, bytes: &[u8]) -> DynamicMessage
 
 /// Returns the stored message of a command, as a build with these descriptors reads it.
 fn stored_command(pool: &DescriptorPool, operation: Op) -> DynamicMessage {
-    let command =
-        core::Command { at: Timestamp(7), request: None, operation, audit: None, by_admin: false };
+    let command = core::Command {
+        at: Timestamp(7),
+        request: None,
+        operation,
+        audit: None,
+        by_admin: false,
+        planned_at: None,
+    };
     let batch = dynamic(pool, "Batch", &encode_batch(core::RULES, &[command]));
     let commands = batch.get_field_by_name("commands").unwrap();
     commands.as_list().unwrap()[0].as_message().unwrap().clone()

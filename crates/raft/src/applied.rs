@@ -150,6 +150,7 @@ mod tests {
                 operation,
                 audit: None,
                 by_admin: false,
+                planned_at: None,
             };
             apply(&mut state, index, &command).unwrap();
         }

@@ -96,6 +96,7 @@ async fn propose(node: &Node, operation: Operation) {
         operation,
         audit: None,
         by_admin: false,
+        planned_at: None,
     };
     let results = node.propose(node.status().term, node.rules(), &[command]).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
@@ -140,6 +141,7 @@ async fn a_proposal_from_another_term_is_refused() {
         operation: remove,
         audit: None,
         by_admin: false,
+        planned_at: None,
     };
     let refused = leader.propose(leader.status().term - 1, leader.rules(), &[command]).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");

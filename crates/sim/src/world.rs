@@ -181,6 +181,7 @@ impl World {
             operation,
             audit: None,
             by_admin: false,
+            planned_at: None,
         };
         self.log.push(command.clone());
         let index = self.log.len() as u64;

@@ -231,7 +231,14 @@ fn attempts_under_rules_9_write_no_newer_field() {
             usage: None,
         };
         for operation in [Operation::StartAttempt(start), Operation::EndAttempt(end)] {
-            let command = Command { at, request: None, operation, audit: None, by_admin: true };
+            let command = Command {
+                at,
+                request: None,
+                operation,
+                audit: None,
+                by_admin: true,
+                planned_at: None,
+            };
             apply_by(9, &mut state, index, &command).unwrap();
         }
         at = at.plus_ms(pause_ms);

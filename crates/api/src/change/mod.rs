@@ -12,7 +12,7 @@ use fleet_core::{Operation, Outcome, Rejection};
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
-    later_fields::{API_VERSION, version_of_mask, version_of_request},
+    later_fields::{API_VERSION, FLEET_OUTPUT, version_of_mask},
     mask, resource,
     v1::{
         self, Agent, GetChangeRequest, GetChangeResponse, ListChangesRequest, ListChangesResponse,
@@ -33,9 +33,6 @@ pub(super) use self::update::{parse_at_once, parse_trial};
 use self::update::{Options, Updated};
 use super::Api;
 use crate::client_version::{ClientVersion, keep_in_fleet, keep_in_spec};
-
-/// Fields of a fleet that only the server sets.
-const FLEET_OUTPUT: [&str; 5] = ["agents", "create_time", "revision", "in_force", "values_hidden"];
 
 fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths.clone()).unwrap_or_default()
@@ -100,7 +97,7 @@ impl Api {
         new: Option<v1::Fleet>,
         mask: Option<&FieldMask>,
         client: &mut ClientVersion,
-    ) -> Result<v1::Fleet, Status> {
+    ) -> Result<(v1::Fleet, Vec<String>), Status> {
         let new: v1::Fleet = new.unwrap_or_default();
         let paths: Vec<String> = parse_mask(mask);
         let is_output =
@@ -116,18 +113,23 @@ impl Api {
         }
         client.shown = client.shown.max(version_of_mask::<v1::Fleet>(&paths));
         client.check_echo(&merged, &new);
-        keep_in_fleet(&old, &mut merged, client.assumed());
-        Ok(v1::Fleet { name: new.name, etag: new.etag, ..merged })
+        let kept = keep_in_fleet(&old, &mut merged, client.assumed());
+        Ok((v1::Fleet { name: new.name, etag: new.etag, ..merged }, kept))
     }
 
     /// Gives agents the present values of the fields that are later than `version`.
-    fn completed_agents(&self, mut agents: Vec<Agent>, version: u32) -> Vec<Agent> {
+    fn completed_agents(
+        &self,
+        mut agents: Vec<Agent>,
+        version: u32,
+        kept: &mut Vec<String>,
+    ) -> Vec<Agent> {
         for agent in agents.iter_mut().filter(|_| version < API_VERSION) {
             // The update refuses invalid and unknown names.
             let Ok(id) = resource::parse_agent("agents.name", &agent.name) else { continue };
             let old = self.raft.read(|state| convert::agent(state, state.agent(&id)?).spec);
             if let Some((old, new)) = old.zip(agent.spec.as_mut()) {
-                keep_in_spec(&old, new, version);
+                kept.extend(keep_in_spec(&format!("agents.{}.spec", id.agent), &old, new, version));
             }
         }
         agents
@@ -163,6 +165,7 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateAgentRequest>,
     ) -> Result<Response<UpdateAgentResponse>, Status> {
+        let shown = self.client_version(&request, request.get_ref().api_version, "").shown;
         let request = request.into_inner();
         let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
@@ -180,9 +183,10 @@ impl ChangeService for Api {
             fleet.limits = None;
         }
         let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
+        let mut kept_fields = Vec::new();
         if let Some((old, new)) = old.spec.as_ref().zip(merged.spec.as_mut()) {
-            let shown: u32 = version_of_request(&request, request.api_version);
-            keep_in_spec(old, new, shown.max(version_of_mask::<Agent>(&paths)));
+            kept_fields =
+                keep_in_spec("agent.spec", old, new, shown.max(version_of_mask::<Agent>(&paths)));
         }
         if let Some(spec) = &mut merged.spec
             && !paths.iter().any(|path| path == "spec" || path == "spec.version")
@@ -211,7 +215,13 @@ impl ChangeService for Api {
             self.update(fleet, vec![agent], &request, options).await?;
         let effect = effects.into_iter().next();
         let agent = Some(self.agent(id).await?);
-        Ok(Response::new(UpdateAgentResponse { agent, effect, change_number: number, unfinished }))
+        Ok(Response::new(UpdateAgentResponse {
+            agent,
+            effect,
+            change_number: number,
+            unfinished,
+            kept_fields,
+        }))
     }
 
     async fn update_fleet(
@@ -225,7 +235,7 @@ impl ChangeService for Api {
         let request = request.into_inner();
         let name = fleet_name(request.fleet.as_ref())?;
         let _turn = self.change_turns.of(&name).lock().await;
-        let fleet = self
+        let (fleet, kept_fields) = self
             .masked_fleet(request.fleet.clone(), request.update_mask.as_ref(), &mut client)
             .await?;
         let options = Options {
@@ -238,7 +248,13 @@ impl ChangeService for Api {
         let Updated { effects, number, unfinished, .. } =
             self.update(fleet, Vec::new(), &request, options).await?;
         let fleet = Some(self.fleet(name).await?);
-        Ok(Response::new(UpdateFleetResponse { fleet, effects, change_number: number, unfinished }))
+        Ok(Response::new(UpdateFleetResponse {
+            fleet,
+            effects,
+            change_number: number,
+            unfinished,
+            kept_fields,
+        }))
     }
 
     async fn update_fleet_and_agents(
@@ -249,10 +265,11 @@ impl ChangeService for Api {
         let mut client = self.client_version(&request, message.api_version, &message.request_id);
         let request = request.into_inner();
         let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
-        let fleet = self
+        let (fleet, mut kept_fields) = self
             .masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref(), &mut client)
             .await?;
-        let agents = self.completed_agents(request.agents.clone(), client.assumed());
+        let agents =
+            self.completed_agents(request.agents.clone(), client.assumed(), &mut kept_fields);
         let options = Options {
             request_id: &request.request_id,
             validate_only: request.validate_only,
@@ -268,6 +285,7 @@ impl ChangeService for Api {
             change_number,
             unfinished,
             warnings,
+            kept_fields,
         };
         Ok(Response::new(response))
     }

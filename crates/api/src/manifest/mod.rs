@@ -4,9 +4,10 @@
 //! the gate checks and audits each step, and a grant that ends stops the remaining steps.
 //!
 //! - `admission.rs` limits the memory and the processor time that these calls take from the leader.
-//! - `waits.rs` asks for the verdicts.
+//! - `claims.rs` orders the applies of a fleet, and `waits.rs` asks for the verdicts.
 
 mod admission;
+mod claims;
 mod waits;
 
 use std::{
@@ -19,19 +20,19 @@ use fleet_control::auth::caller::Caller;
 use fleet_core::Role;
 use fleet_manifest::{
     Refusal, Session,
-    apply::{self, Rollout, Unfinished},
+    apply::{self, Rollout},
     export,
     format::{self, Attached, Contents, Limits},
-    plan::{self, Line, Options, Rehearsal},
+    plan::{self, Line, Options, Plan},
 };
 use fleet_proto::{
     convert::api::{count, voter},
     error::{invalid_field, status},
     resource,
     v1::{
-        ApplyManifestRequest, ApplyManifestResponse, ExportManifestRequest, ExportManifestResponse,
-        ManifestFile, Member, PlanManifestRequest, PlanManifestResponse,
-        manifest_service_server::ManifestService,
+        ApplyManifestRequest, ApplyManifestResponse, ClaimFleetsRequest, ClaimFleetsResponse,
+        ExportManifestRequest, ExportManifestResponse, ManifestFile, Member, PlanManifestRequest,
+        PlanManifestResponse, manifest_service_server::ManifestService,
     },
 };
 use fleet_text::Text;
@@ -100,9 +101,7 @@ fn refused(error: anyhow::Error) -> Status {
     as_status(Refusal::of(&error))
 }
 
-fn unfinished(Unfinished { cause, left_out }: Unfinished) -> Status {
-    let mut refusal = Refusal::of(&cause);
-    refusal.text.push_str(&left_out);
+fn unfinished(mut refusal: Refusal) -> Status {
     // Reasons like NO_LEADER would otherwise tell a client that the earlier steps had no effect.
     if is_unanswered(&Status::new(refusal.code, "")) {
         refusal.metadata.push(("outcome", "unknown".into()));
@@ -155,23 +154,19 @@ fn read(
 }
 
 impl Call {
-    /// Reads a manifest, and makes its dry run. Other manifests wait while the turn is held.
-    async fn rehearse(
+    /// Reads a manifest. Other manifests wait while the turn is held.
+    async fn read(
         &mut self,
         text: String,
         files: Vec<ManifestFile>,
-        options: Options,
-    ) -> Result<(Rehearsal, Turn), Status> {
+    ) -> Result<(Vec<Contents>, Turn), Status> {
         check_size(text.len())?;
         let turn = self.share.turn().await;
         let notes = self.notes.clone();
         let (fleets, bytes) =
             turn.compute(move || read(text, files, &notes).map_err(refused)).await?;
         self.share.resize(bytes)?;
-        let note = |line: String| self.notes.add(&line);
-        let session = session(&self.client, &note);
-        let rehearsal = Box::pin(plan::rehearse_all(&session, fleets, options)).await;
-        Ok((rehearsal.map_err(refused)?, turn))
+        Ok((fleets, turn))
     }
 }
 
@@ -210,17 +205,21 @@ impl ManifestService for Manifests {
         request: Request<PlanManifestRequest>,
     ) -> Result<Response<PlanManifestResponse>, Status> {
         let mut call = self.admit(&request)?;
-        let PlanManifestRequest { manifest, files, allow_overcommit, prune } = request.into_inner();
-        let options = Options { allow_overcommit, prune: prune.map(|it| it as usize) };
-        let (rehearsal, _turn) = call.rehearse(manifest, files, options).await?;
-        let unstated_count = count(rehearsal.unstated_count());
+        let PlanManifestRequest { manifest, files, allow_overcommit, prune, reset, retry } =
+            request.into_inner();
+        let options =
+            Options { allow_overcommit, prune: prune.map(|it| it as usize), reset, retry };
+        let (fleets, _turn) = call.read(manifest, files).await?;
         let note = |line: String| call.notes.add(&line);
-        let lines = plan::lines(&session(&call.client, &note), rehearsal).await.map_err(refused)?;
+        let Plan { lines, unstated_count, unstated_values, reviewed } =
+            plan::plan(&session(&call.client, &note), &fleets, options).await.map_err(refused)?;
         Ok(Response::new(PlanManifestResponse {
             has_changes: lines.iter().any(Line::is_change),
             steps: lines.into_iter().map(Into::into).collect(),
             notes: call.notes.take(),
-            unstated_count,
+            unstated_count: count(unstated_count),
+            unstated_values,
+            reviewed_plan: reviewed.to_string(),
         }))
     }
 
@@ -235,17 +234,43 @@ impl ManifestService for Manifests {
             at_once: request.at_once,
             trial_seconds: parse_seconds("trial", request.trial, TRIAL_SECONDS_MAX)?,
             no_wait: request.no_wait,
+            prune_each_fleet: request.prune_each_fleet,
+            request_id: request.request_id,
+            reviewed: (!request.reviewed_plan.is_empty())
+                .then(|| request.reviewed_plan.parse())
+                .transpose()
+                .map_err(as_status)?,
         };
         let prune = request.prune.map(|it| it as usize);
-        let options = Options { allow_overcommit: request.allow_overcommit, prune };
-        let (rehearsal, turn) = call.rehearse(request.manifest, request.files, options).await?;
+        let options = Options {
+            allow_overcommit: request.allow_overcommit,
+            prune,
+            reset: request.reset,
+            retry: request.retry,
+        };
+        let (fleets, turn) = call.read(request.manifest, request.files).await?;
         drop(turn);
         let note = |line: String| call.notes.add(&line);
         let session = session(&call.client, &note);
-        let waits = Verdicts::new(&call.client, &note, timeout.unwrap_or(TIMEOUT_S));
-        let done = Box::pin(apply::carry_out(&session, rehearsal, rollout, &waits)).await;
-        let steps = done.map_err(unfinished)?.into_iter().map(Into::into).collect();
-        Ok(Response::new(ApplyManifestResponse { steps, notes: call.notes.take() }))
+        let waits = Verdicts::new(&call.client, &call.share, &note, timeout.unwrap_or(TIMEOUT_S));
+        let applied =
+            apply::carry_out(&session, fleets, options, &rollout, &waits).await.map_err(refused)?;
+        if let Some(failure) = applied.failure().filter(|_| !request.return_failures) {
+            return Err(unfinished(failure));
+        }
+        Ok(Response::new(ApplyManifestResponse {
+            fleets: applied.results(),
+            steps: applied.lines.into_iter().map(Into::into).collect(),
+            notes: call.notes.take(),
+        }))
+    }
+
+    async fn claim_fleets(
+        &self,
+        request: Request<ClaimFleetsRequest>,
+    ) -> Result<Response<ClaimFleetsResponse>, Status> {
+        let caller = Caller::of(&request)?;
+        self.api.claim(&caller, request.into_inner()).await.map(Response::new)
     }
 
     async fn export_manifest(

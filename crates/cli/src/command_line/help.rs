@@ -105,6 +105,18 @@ fn option_groups(path: &str) -> &'static [Group] {
             &[("Times", "cron zone catch-up allow-overlap"), ("Limits", "attempts attempt-timeout")]
         }
         "agent edit-bot" => &[("Channel", "channel credential invite uninvite"), WAITING],
+        "apply" => &[("Pipelines", "plan key results reset retry prune-each-fleet")],
+        "compatibility set" => &[
+            (
+                "As in release 0.3.0",
+                "chats-run-once results-as-text swap-beside-limit cautious-updates",
+            ),
+            (
+                "As in release 0.4.0",
+                "updates-clear-fields webhooks-pass-errors retries-run-again \
+                 refusals-skip-fallbacks trials-ignore-chats",
+            ),
+        ],
         "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]

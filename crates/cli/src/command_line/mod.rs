@@ -24,7 +24,7 @@ use crate::{
         events::Events,
         failover::Failover,
         fleet::Fleet,
-        manifest::{Manifest, apply::Apply, delete::Delete, export::Export},
+        manifest::{apply::Apply, delete::Delete, export::Export, plan::Planning},
         manual::Manual,
         node::Node,
         notify::Notify,
@@ -243,7 +243,7 @@ pub enum Command {
     ///
     /// Exits with 0 when nothing would change, with 1 when something would, and with 2 when the
     /// command failed.
-    Plan(Manifest),
+    Plan(Planning),
     /// Create and change fleets and agents, so that they are as a manifest says
     ///
     /// Checks everything first, and does nothing when one thing is refused. Agents that exist get

@@ -91,6 +91,9 @@ pub struct BoundOptions {
     /// Most tasks that may wait for agents of the fleet; 0 for no bound
     #[arg(long, value_name = "COUNT")]
     max_waiting_tasks: Option<u32>,
+    /// Number of shares of the cluster's large port blocks, schedules, secrets and files
+    #[arg(long, value_name = "COUNT")]
+    max_shares: Option<u32>,
 }
 
 impl BoundOptions {
@@ -114,5 +117,6 @@ impl BoundOptions {
         };
         reach.write(self.max_network, &self.max_hosts, mask);
         mask.set("bounds.waiting_tasks", &mut bounds.waiting_tasks, self.max_waiting_tasks);
+        mask.set("bounds.shares", &mut bounds.shares, self.max_shares);
     }
 }

@@ -1,4 +1,4 @@
-//! The command `compatibility`: behaviours of release 0.3.0 that release 0.4.0 reversed.
+//! The command `compatibility`: behaviours that the following release reversed.
 
 use std::process::ExitCode;
 
@@ -43,6 +43,21 @@ pub struct Settings {
     /// Keep settings of release 0.4.0 that an earlier command line may not know
     #[arg(long, value_name = "BOOL")]
     cautious_updates: Option<bool>,
+    /// An update that states no version counts as 0.4.0, so it clears the fields of that release
+    #[arg(long, value_name = "BOOL")]
+    updates_clear_fields: Option<bool>,
+    /// The sender of a stored webhook gets a running agent's error, and nothing is stored
+    #[arg(long, value_name = "BOOL")]
+    webhooks_pass_errors: Option<bool>,
+    /// The retry of a failed chat runs a new turn at once
+    #[arg(long, value_name = "BOOL")]
+    retries_run_again: Option<bool>,
+    /// A request that a provider refuses as invalid goes to no fallback
+    #[arg(long, value_name = "BOOL")]
+    refusals_skip_fallbacks: Option<bool>,
+    /// Failed chats neither hold a change up nor put it back
+    #[arg(long, value_name = "BOOL")]
+    trials_ignore_chats: Option<bool>,
 }
 
 fn text(settings: v1::Compatibility) -> String {
@@ -51,6 +66,11 @@ fn text(settings: v1::Compatibility) -> String {
         ("results-as-text", settings.results_as_text().to_string()),
         ("swap-beside-limit", settings.swap_beside_limit().to_string()),
         ("cautious-updates", settings.cautious_updates().to_string()),
+        ("updates-clear-fields", settings.updates_clear_fields().to_string()),
+        ("webhooks-pass-errors", settings.webhooks_pass_errors().to_string()),
+        ("retries-run-again", settings.retries_run_again().to_string()),
+        ("refusals-skip-fallbacks", settings.refusals_skip_fallbacks().to_string()),
+        ("trials-ignore-chats", settings.trials_ignore_chats().to_string()),
     ])
 }
 
@@ -67,7 +87,17 @@ pub async fn run(global: &Global, command: Compatibility) -> Result<ExitCode> {
                 results_as_text: stated.results_as_text,
                 swap_beside_limit: stated.swap_beside_limit,
                 cautious_updates: stated.cautious_updates,
+                updates_clear_fields: stated.updates_clear_fields,
+                webhooks_pass_errors: stated.webhooks_pass_errors,
+                retries_run_again: stated.retries_run_again,
+                refusals_skip_fallbacks: stated.refusals_skip_fallbacks,
+                trials_ignore_chats: stated.trials_ignore_chats,
             });
+            fleet_manifest::older_leader::require_settings(
+                &client,
+                compatibility.unwrap_or_default(),
+            )
+            .await?;
             let request = SetCompatibilityRequest { compatibility, request_id: request_id() };
             call!(client, ClusterServiceClient::set_compatibility, request).await?.compatibility
         }

@@ -11,7 +11,7 @@ use std::{
 use fleet_proto::{
     error::{invalid_field, status},
     resource,
-    v1::{Agent, WaitForAgentsRequest, WatchWaitResponse, home_replacement::Stage},
+    v1::{Agent, WaitForAgentsRequest, WatchWaitResponse, agent::State, home_replacement::Stage},
 };
 use fleet_types::limits::MANIFEST_AGENTS_MAX;
 use tokio::time::Instant;
@@ -138,11 +138,14 @@ fn check(request: &WaitForAgentsRequest) -> Result<Proof, Status> {
     })
 }
 
-/// Returns whether an agent has kept its first process for longer than a trial.
+/// Returns whether an agent has served with one process for longer than a trial.
 fn is_proven(agent: &Agent, proof: Proof, now_seconds: u64) -> bool {
-    let placed = agent.placement.as_ref().and_then(|it| it.place_time);
-    let age = placed.map_or(0, |at| now_seconds.saturating_sub(at.seconds.unsigned_abs()));
-    agent.starts <= 1 && age > proof.time_for(agent).as_secs()
+    let since = match &agent.condition {
+        Some(condition) => condition.since.filter(|_| condition.serving),
+        None => agent.placement.as_ref().and_then(|it| it.place_time).filter(|_| agent.starts <= 1),
+    };
+    let age = since.map_or(0, |at| now_seconds.saturating_sub(at.seconds.unsigned_abs()));
+    agent.state() == State::Ready && age > proof.time_for(agent).as_secs().max(1)
 }
 
 impl Agents {
@@ -190,9 +193,12 @@ impl Agents {
                 return Ok(());
             };
             let is_exempt = member.is_earlier && is_proven(agent, *proof, now_seconds);
-            let proof = if is_exempt { Proof::Ready } else { *proof };
+
             let now = began.elapsed();
-            let trial = || (member.trial.judge(agent, proof, now), member.trial.ready_for(now));
+            let trial = || match member.trial.judge(agent, *proof, now) {
+                Verdict::Waiting if is_exempt => (Verdict::Done, member.trial.ready_for(now)),
+                verdict => (verdict, member.trial.ready_for(now)),
+            };
             let standing = standing(agent, request, trial)?;
             look.add(name, agent, member, standing);
             let is_uncopied = counts_copies && stage_of(agent) == Stage::Uncopied;

@@ -70,3 +70,23 @@ pub(super) fn obstacle(
         _ => Some(Standing::Waits(condition.message.clone())),
     }
 }
+
+/// Judges any ready agent by its condition; none if the agent serves.
+pub(super) fn lack_of_service(agent: &Agent, ready_for: Duration) -> Option<Standing> {
+    let condition = agent.condition.as_ref().filter(|it| !it.serving)?;
+    let status = || "`fleet-cluster status` names the remedy".to_owned();
+    let (patience, advice) = match condition.reason() {
+        // An account can be linked only after the agent has started.
+        Reason::ChannelNotLinked => return None,
+        Reason::ProgramFailing | Reason::MessagesFailing => {
+            let name = display_agent(&agent.name);
+            (BUDGET_DELAY, format!("a reply to `fleet-cluster agent send {name} TEXT` ends this"))
+        }
+        Reason::BudgetSpent | Reason::PriceMissing | Reason::ModelFailing => {
+            (BUDGET_DELAY, status())
+        }
+        _ => (OUTAGE_MAX, status()),
+    };
+    let why = format!("{}; {advice}", condition.message);
+    Some(if ready_for >= patience { Standing::Failed(why) } else { Standing::Waits(why) })
+}

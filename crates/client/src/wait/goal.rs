@@ -128,9 +128,10 @@ fn working(
     }
     let (verdict, ready_for) = trial();
     match verdict {
-        Verdict::Done if request.ignore_logins => serving(agent, request),
         Verdict::Done => logins(agent, ready_for)
+            .filter(|_| !request.ignore_logins)
             .or_else(|| bot::obstacle(agent, request, ready_for))
+            .or_else(|| bot::lack_of_service(agent, ready_for).filter(|_| request.must_serve))
             .unwrap_or_else(|| serving(agent, request)),
         Verdict::Failed if agent.state_message.is_empty() => {
             Standing::Failed("ended by itself, and was started again".into())

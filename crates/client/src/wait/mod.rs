@@ -92,7 +92,14 @@ pub fn into_result(last: WatchWaitResponse) -> Result<WatchWaitResponse, Status>
     match last.verdict() {
         Verdict::Done => Ok(last),
         Verdict::Failed if agent.is_empty() => {
-            Err(status(Code::FailedPrecondition, "CHANGE_FAILED", message, &[]))
+            let change = last.change.clone().unwrap_or_default();
+            let number = change.number.to_string();
+            let details = [
+                ("fleet", change.fleet.as_str()),
+                ("change", &number),
+                ("change_state", change.state().as_str_name()),
+            ];
+            Err(status(Code::FailedPrecondition, "CHANGE_FAILED", message, &details))
         }
         Verdict::Failed => {
             let agent = display_agent(agent);

@@ -124,6 +124,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ManifestService/PlanManifest", DEPLOY, Listed),
     ("ManifestService/ApplyManifest", DEPLOY, Listed),
     ("ManifestService/ExportManifest", DEPLOY, Listed),
+    ("ManifestService/ClaimFleets", DEPLOY, Named),
     ("NodeService/GetNode", READ, Listed),
     ("NodeService/ListNodes", READ, Listed),
     ("NodeService/ListNodePorts", READ, Cluster),

@@ -6,11 +6,13 @@
 
 use std::{cell::RefCell, time::Duration};
 
+use fleet_client::PLANNED_AT_HEADER;
 use fleet_core::model::{AuditNote, GrantRole};
 use fleet_proto::{
-    error::status,
+    error::{invalid_field, status},
     inspect::{Names, has_stream, without_values},
 };
+use fleet_types::Revision;
 use futures::FutureExt;
 use http::{Request, Response};
 use tonic::{Code, Status, body::Body};
@@ -28,11 +30,19 @@ use super::{
 };
 use crate::{
     network::methods::{Answerer, Method},
-    proposer::{AUDIT, BY_ADMIN, OF_FLEET},
+    proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT},
 };
 
 /// Pause between two checks whether the caller of an open stream still has its rights.
 const RECHECK: Duration = Duration::from_millis(500);
+
+fn planned_at(request: &Request<Body>) -> Result<Option<Revision>, Status> {
+    let Some(stated) = request.headers().get(PLANNED_AT_HEADER) else { return Ok(None) };
+    let text = String::from_utf8_lossy(stated.as_bytes());
+    let why = "state the revision that ClaimFleets has returned";
+    let invalid = |_| invalid_field("ETAG_INVALID", PLANNED_AT_HEADER, &text, why);
+    Ok(Some(Revision(text.parse().map_err(invalid)?)))
+}
 
 impl Gate {
     /// Answers a caller whose role allows the method.
@@ -82,8 +92,10 @@ impl Gate {
         request.extensions_mut().insert(caller.clone());
         let by_admin: bool = caller.role() == GrantRole::Admin;
         let limited = caller.is_limited().then(|| caller.clone());
+        let planned_at = planned_at(&request)?;
         let serve = move |request| {
             let call = BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)));
+            let call = PLANNED_AT.scope(planned_at, call);
             LIMITED_CALLER.scope(limited, OF_FLEET.scope(fleet, NAMESPACE.scope(namespace, call)))
         };
         let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;

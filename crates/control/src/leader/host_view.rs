@@ -95,7 +95,10 @@ impl Hosts for HostView<'_> {
         };
         let condition = self.observed.condition(self.state, agent, self.leases, self.meters);
         let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
-        match (Report::of(&condition, &said.message, has_runner), said.update()) {
+        let has_failures = said.failing.is_some() || said.are_failures_new.is_some();
+        let is_ignored = has_failures && self.state.compatibility().trials_ignore_chats;
+        let are_failures_new = if is_ignored { Some(false) } else { said.are_failures_new };
+        match (Report::of(&condition, &said.message, has_runner, are_failures_new), said.update()) {
             (parked @ Report::Parked(_), _) => parked,
             // The previous definition needs a restart, as for a parked agent.
             (_, Update::Failed) => Report::Parked(said.refusal),

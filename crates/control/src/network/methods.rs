@@ -157,6 +157,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.ManifestService/PlanManifest", Operators, Leader),
     row("/fleet.v1.ManifestService/ApplyManifest", Operators, LeaderOnOwnConnection),
     row("/fleet.v1.ManifestService/ExportManifest", Operators, Leader),
+    row("/fleet.v1.ManifestService/ClaimFleets", Operators, Leader),
     row("/fleet.v1.NodeService/GetNode", Operators, Leader),
     row("/fleet.v1.NodeService/ListNodes", Operators, Leader),
     row("/fleet.v1.NodeService/CordonNode", Operators, Leader),

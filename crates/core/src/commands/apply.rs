@@ -13,7 +13,9 @@ use crate::{
     },
     model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
-    rules::{RULES, RULES_OF_REQUEST_TIMES, RULES_OF_REVERSALS, RULES_OF_SHARES},
+    rules::{
+        RULES, RULES_OF_CLAIMS, RULES_OF_COMPATIBILITY, RULES_OF_REQUEST_TIMES, RULES_OF_SHARES,
+    },
     state::State,
 };
 
@@ -67,6 +69,7 @@ pub fn apply_by(
             Err(Rejection::RequestIdReused(request.id.clone()))
         };
     }
+    commands::claim_fleets::check(state, command)?;
     commands::check_not_purging(state, &command.operation)?;
     commands::check_not_suspended(state, &command.operation)?;
     if !command.by_admin {
@@ -77,10 +80,13 @@ pub fn apply_by(
     }
     state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };
-    let had_early_voter: bool = rules < RULES_OF_REVERSALS && state.rules() < RULES_OF_REVERSALS;
+    let earlier_rules = (rules < RULES_OF_COMPATIBILITY).then(|| rules.max(state.rules()));
     let outcome = command.operation.behaviour().apply(state, context)?;
-    if had_early_voter {
-        state.keep_earlier_behaviours(revision);
+    if let Some(earlier_rules) = earlier_rules {
+        state.keep_earlier_behaviours(earlier_rules, revision);
+    }
+    if rules >= RULES_OF_CLAIMS {
+        commands::claim_fleets::note(state, command, revision);
     }
     state.forget_events();
     if let Some(note) = &command.audit {

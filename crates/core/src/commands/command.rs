@@ -24,6 +24,8 @@ pub struct Command {
     pub audit: Option<Box<AuditNote>>,
     /// True if an admin's call has caused the command, which may then change bounds.
     pub by_admin: bool,
+    /// For a step of an apply, the revision at which the apply held its claims.
+    pub planned_at: Option<Revision>,
 }
 
 /// An idempotency key with the request that it belongs to.

@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Fleet, Models, Shared, Wants},
     rejection::Rejection,
-    rules::{RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
+    rules::{RULES_OF_CLAIMS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::State,
 };
 
@@ -107,6 +107,9 @@ pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
         let settings = rollouts.settings.entry(fleet.config_revision).or_default();
         settings.secret_values = values.filter(|(_, version)| *version > 0).collect();
         fleet.rollouts = Some(rollouts.into());
+    }
+    if rules >= RULES_OF_CLAIMS {
+        state.note_absent_nodes(&op.fleet);
     }
     state.put_fleet(fleet);
 }

@@ -62,7 +62,10 @@ impl Apply for InitCluster {
             revision,
             certificates_ended: None,
             separates_fleets: rules >= RULES_OF_SEPARATION,
-            compatibility: crate::model::Compatibility::default(),
+            compatibility: crate::model::Compatibility {
+                updates_clear_fields: context.rules >= crate::rules::RULES_OF_CLAIMS,
+                ..Default::default()
+            },
         });
         state.put_node(Node {
             id: self.node,
@@ -112,8 +115,14 @@ mod tests {
             storage: String::new(),
         };
         let operation = Operation::InitCluster(init);
-        let command =
-            Command { at: Timestamp(1), request: None, operation, audit: None, by_admin: false };
+        let command = Command {
+            at: Timestamp(1),
+            request: None,
+            operation,
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+        };
         for (rules, first) in [(1, 2_000_000), (5, 2_000_000), (RULES, 1_879_048_192)] {
             let mut state = State::default();
             apply_by(rules, &mut state, 1, &command).unwrap();

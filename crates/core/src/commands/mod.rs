@@ -17,6 +17,7 @@ mod authority;
 pub(crate) mod backups;
 mod bounds;
 pub(crate) mod change_fleet;
+mod claim_fleets;
 pub(crate) mod command;
 pub(crate) mod confirm_stopped;
 pub(crate) mod create_agents;
@@ -93,6 +94,7 @@ pub use apply::{
 pub use authority::{check_authority, check_secret_authority};
 pub use backups::{NoteBackupRun, RequestBackup, SetBackupTarget};
 pub use change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change};
+pub use claim_fleets::{ClaimFleets, WantedClaim};
 pub(crate) use command::{Apply, Context};
 pub use command::{Command, Request};
 pub use confirm_stopped::ConfirmStopped;
@@ -281,6 +283,8 @@ pub enum Operation {
     RecordOutage(RecordOutage),
     /// See [`SetHealth`].
     SetHealth(SetHealth),
+    /// See [`ClaimFleets`].
+    ClaimFleets(ClaimFleets),
     /// See [`SetBans`].
     SetBans(SetBans),
     /// See [`NoteWrites`].
@@ -397,6 +401,7 @@ impl Operation {
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
             Self::SetHealth(op) => op,
+            Self::ClaimFleets(op) => op,
             Self::SetBans(op) => op,
             Self::NoteWrites(op) => op,
             Self::SubmitTasks(op) => op,

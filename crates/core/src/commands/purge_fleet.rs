@@ -139,12 +139,17 @@ impl Apply for ContinuePurge {
             state.put_tenancy(Tenancy { stage: PurgeStage::Records, ..tenancy });
         } else if tenancy.stage == PurgeStage::Nodes {
             if state.archive_some_usage(&mut tenancy) == 0 {
-                let Tenancy { purge, below_uid, billed_as, .. } = tenancy;
-                tenancy = Tenancy { purge, below_uid, billed_as, ..Tenancy::new(fleet.clone()) };
+                let Tenancy { purge, below_uid, billed_as, claim, .. } = tenancy;
+                tenancy =
+                    Tenancy { purge, below_uid, billed_as, claim, ..Tenancy::new(fleet.clone()) };
             }
             state.put_tenancy(tenancy);
         } else if self.erase_records(state, context) {
             let nodes = state.nodes().values().filter(|node| node.status != NodeStatus::Joining);
+            let nodes = nodes.filter(|node| {
+                node.status != NodeStatus::Fenced
+                    || tenancy.absent_nodes.get(&node.id) != Some(&node.epoch)
+            });
             tenancy.nodes = nodes.map(|node| node.id).collect();
             state.put_tenancy(Tenancy { stage: PurgeStage::Nodes, ..tenancy });
         }

@@ -1,10 +1,10 @@
-//! Switches behaviours of release 0.3.0 on or off.
+//! Switches behaviours of earlier releases on or off.
 
 use crate::{
     commands::{Apply, Context, Outcome},
     model::Cluster,
     rejection::Rejection,
-    rules::RULES_OF_COMPATIBILITY,
+    rules::{RULES_OF_CLAIMS, RULES_OF_COMPATIBILITY},
     state::State,
 };
 
@@ -19,11 +19,28 @@ pub struct SetCompatibility {
     pub swap_beside_limit: Option<bool>,
     /// The new setting for updates.
     pub cautious_updates: Option<bool>,
+    /// An update that states no version counts as 0.4.0, so it clears the fields of that release.
+    pub updates_clear_fields: Option<bool>,
+    /// The sender of a stored webhook gets a running agent's error, and nothing is stored.
+    pub webhooks_pass_errors: Option<bool>,
+    /// The retry of a failed chat runs a new turn at once.
+    pub retries_run_again: Option<bool>,
+    /// A request that a provider refuses as invalid goes to no fallback.
+    pub refusals_skip_fallbacks: Option<bool>,
+    /// Failed chats neither hold a change up nor put it back.
+    pub trials_ignore_chats: Option<bool>,
 }
 
 impl Apply for SetCompatibility {
     fn min_rules(&self) -> u32 {
-        RULES_OF_COMPATIBILITY
+        let later = [
+            self.updates_clear_fields,
+            self.webhooks_pass_errors,
+            self.retries_run_again,
+            self.refusals_skip_fallbacks,
+            self.trials_ignore_chats,
+        ];
+        if later.iter().any(Option::is_some) { RULES_OF_CLAIMS } else { RULES_OF_COMPATIBILITY }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -33,6 +50,14 @@ impl Apply for SetCompatibility {
         stored.results_as_text = self.results_as_text.unwrap_or(stored.results_as_text);
         stored.swap_beside_limit = self.swap_beside_limit.unwrap_or(stored.swap_beside_limit);
         stored.cautious_updates = self.cautious_updates.unwrap_or(stored.cautious_updates);
+        stored.updates_clear_fields =
+            self.updates_clear_fields.unwrap_or(stored.updates_clear_fields);
+        stored.webhooks_pass_errors =
+            self.webhooks_pass_errors.unwrap_or(stored.webhooks_pass_errors);
+        stored.retries_run_again = self.retries_run_again.unwrap_or(stored.retries_run_again);
+        stored.refusals_skip_fallbacks =
+            self.refusals_skip_fallbacks.unwrap_or(stored.refusals_skip_fallbacks);
+        stored.trials_ignore_chats = self.trials_ignore_chats.unwrap_or(stored.trials_ignore_chats);
         cluster.revision = context.revision;
         state.put_cluster(cluster);
         Ok(Outcome::Done(context.revision))

@@ -9,7 +9,7 @@
 //! had before an upgrade or before it got bounds.
 //!
 //! # Guarantees
-//! - A fleet with bounds grows to at most a quarter of a pool.
+//! - A fleet with bounds grows to at most a quarter of a pool for each of its shares.
 //! - No single fleet, with or without bounds, keeps another fleet from its assured amount.
 
 use alloc::collections::BTreeMap;
@@ -47,6 +47,10 @@ pub(super) const PURGES: Pool = Pool {
     advice: "let an admin bring back or remove the nodes that are down",
 };
 
+fn shares_of(state: &State, fleet: &FleetName) -> usize {
+    state.fleets().get(fleet).and_then(|it| it.bounds()).map_or(1, |it| it.shares.max(1) as usize)
+}
+
 impl Pool {
     /// Checks an addition by `fleet`, after which the pool holds `total` and the fleet `own`.
     pub(super) fn check(
@@ -59,7 +63,11 @@ impl Pool {
     ) -> Result<(), Rejection> {
         let Self { what, limit, advice } = *self;
         let has_shares = rules >= RULES_OF_SHARES;
-        let most = if has_shares && is_bounded(state, fleet) { share::most(limit) } else { limit };
+        let most = if has_shares && is_bounded(state, fleet) {
+            share::most(limit).saturating_mul(shares_of(state, fleet)).min(limit)
+        } else {
+            limit
+        };
         if total <= most {
             return Ok(());
         }
@@ -84,7 +92,7 @@ pub fn check_port_share(state: &State, operation: &Operation) -> Result<(), Reje
     let large = |ports: u16| if ports > limits::PORT_BLOCK_USUAL { ports.into() } else { 0 };
     let sum = |new: &[AgentDraft]| new.iter().map(|it| large(it.spec.ports)).sum::<usize>();
     let check = |fleet: &FleetName, added: usize| {
-        let most = limits::FLEET_LARGE_BLOCK_PORTS_MAX;
+        let most = limits::FLEET_LARGE_BLOCK_PORTS_MAX.saturating_mul(shares_of(state, fleet));
         let present = state.fleet_agents(fleet).map(|it| large(it.spec.ports));
         if added == 0 || !is_bounded(state, fleet) || added + present.sum::<usize>() <= most {
             return Ok(());

@@ -25,6 +25,8 @@ pub struct Bounds {
     pub allowed_hosts: Option<HostList>,
     /// Number of waiting tasks from which on the fleet accepts no task.
     pub waiting_tasks: u32,
+    /// Number of shares of the cluster's pools that the fleet may take. 0 stands for one share.
+    pub shares: u32,
 }
 
 /// A resource whose sum over all agents has a bound.

@@ -33,7 +33,7 @@ pub struct Cluster {
     pub compatibility: Compatibility,
 }
 
-/// Behaviours of release 0.3.0 that release 0.4.0 reversed. Programs may rely on either form.
+/// Behaviours that the following release reversed. Programs may rely on either form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct Compatibility {
@@ -45,16 +45,43 @@ pub struct Compatibility {
     pub swap_beside_limit: bool,
     /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
     pub cautious_updates: bool,
+    /// An update that states no version counts as 0.4.0, so it clears the fields of that release.
+    pub updates_clear_fields: bool,
+    /// The sender of a stored webhook gets a running agent's error, and nothing is stored.
+    pub webhooks_pass_errors: bool,
+    /// The retry of a failed chat runs a new turn at once.
+    pub retries_run_again: bool,
+    /// A request that a provider refuses as invalid goes to no fallback.
+    pub refusals_skip_fallbacks: bool,
+    /// Failed chats neither hold a change up nor put it back.
+    pub trials_ignore_chats: bool,
 }
 
 impl Compatibility {
-    /// The settings of a cluster that comes from release 0.3.0 or earlier.
-    pub const ALL: Self = Self {
+    /// The behaviours of release 0.3.0 that release 0.4.0 reversed.
+    pub const THIRD_RELEASE: Self = Self {
         chats_run_once: true,
         results_as_text: true,
         swap_beside_limit: true,
         cautious_updates: true,
+        updates_clear_fields: false,
+        webhooks_pass_errors: false,
+        retries_run_again: false,
+        refusals_skip_fallbacks: false,
+        trials_ignore_chats: false,
     };
+
+    /// Adds the behaviours of release 0.4.0 that release 0.5.0 reversed.
+    pub(crate) fn with_fourth_release(self) -> Self {
+        Self {
+            updates_clear_fields: true,
+            webhooks_pass_errors: true,
+            retries_run_again: true,
+            refusals_skip_fallbacks: true,
+            trials_ignore_chats: true,
+            ..self
+        }
+    }
 }
 
 /// The last recovery after the loss of a majority.

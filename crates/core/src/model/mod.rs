@@ -84,7 +84,7 @@ pub use task::{
     Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState, TaskTerms,
     TaskText, TextKey,
 };
-pub use tenancy::{PurgeStage, Suspension, Tenancy};
+pub use tenancy::{Claim, PurgeStage, Suspension, Tenancy};
 pub use token::JoinToken;
 pub use usage::{TokenCounts, Usage};
 pub use webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate};

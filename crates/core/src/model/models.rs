@@ -10,8 +10,8 @@ use crate::{
     model::AgentSpec,
     rules::{
         RULES_OF_ALLOWED_HOSTS, RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS,
-        RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES, RULES_OF_ROUTE_OPTIONS,
-        RULES_OF_TASKS, needed_if,
+        RULES_OF_CLAIMS, RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES,
+        RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if,
     },
 };
 
@@ -90,6 +90,7 @@ impl Models {
         needed_if(*self != Self::default(), RULES_OF_MODELS)
             .max(self.quota.min_rules())
             .max(needed_if(self.bounds.is_some(), RULES_OF_BOUNDS))
+            .max(needed_if(self.bounds.as_ref().is_some_and(|it| it.shares > 0), RULES_OF_CLAIMS))
             .max(needed_if(self.defaults != AgentDefaults::default(), RULES_OF_BOUNDS))
             .max(needed_if(self.names_hosts(), RULES_OF_ALLOWED_HOSTS))
             .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))

@@ -1,8 +1,11 @@
 //! The facts about the name of a fleet that must outlive the fleet.
 
-use alloc::{collections::BTreeSet, string::String};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+};
 
-use fleet_types::{FleetName, NodeId, SecretName, Timestamp};
+use fleet_types::{Epoch, FleetName, NodeId, Revision, SecretName, Timestamp};
 
 /// Stage of the purge of a fleet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +30,20 @@ pub struct Suspension {
     pub stopped: BTreeSet<u32>,
 }
 
-/// The record of a name whose fleet has had bounds, or was suspended or purged.
+/// The right of one manifest to write a fleet. See [`ClaimFleets`](crate::commands::ClaimFleets).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Claim {
+    /// Digest of the fleet's part of the manifest; 0 if no manifest has the right.
+    pub digest: u64,
+    /// Revision at which the right began or ended. Writes of earlier plans are refused.
+    pub since: Revision,
+    /// Revision of the latest write of an apply.
+    pub written: Revision,
+    /// A number that fleets share once they have been in one manifest; 0 for none.
+    pub group: u64,
+}
+
+/// The record of a name whose fleet has had bounds, or was applied, suspended, deleted or purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenancy {
     /// The name. The fleet need not exist.
@@ -48,6 +64,10 @@ pub struct Tenancy {
     pub billed_as: Option<FleetName>,
     /// The suspension, which also holds for a new fleet of this name.
     pub suspension: Option<Suspension>,
+    /// The latest apply.
+    pub claim: Claim,
+    /// The nodes that were fenced when the fleet was created, with their epochs at that time.
+    pub absent_nodes: BTreeMap<NodeId, Epoch>,
 }
 
 impl Tenancy {
@@ -63,6 +83,8 @@ impl Tenancy {
             nodes: BTreeSet::new(),
             billed_as: None,
             suspension: None,
+            claim: Claim::default(),
+            absent_nodes: BTreeMap::new(),
         }
     }
 }

@@ -39,6 +39,8 @@ pub enum FleetRejection {
     KeyExposed(String),
     /// The fleet is being purged.
     Purging,
+    /// The apply to which the command belongs has lost its claim.
+    Overtaken,
     /// The fleet has this number of agents, and the caller of a purge expects another number.
     AgentCount(usize),
     /// The fleet is suspended, with this text for its owner.
@@ -67,6 +69,7 @@ impl FleetRejection {
             Self::NeedsAdmin(_) => (Kind::PermissionDenied, "BOUND_NEEDS_ADMIN"),
             Self::PlainRoute(_) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::KeyExposed(_) => (Kind::FailedPrecondition, "BOUND_KEY_EXPOSED"),
+            Self::Overtaken => (Kind::Aborted, "APPLY_OVERTAKEN"),
             Self::Purging => (Kind::FailedPrecondition, "FLEET_PURGING"),
             Self::AgentCount(_) => (Kind::FailedPrecondition, "FLEET_NOT_EMPTY"),
             Self::Suspended(_) => (Kind::FailedPrecondition, "FLEET_SUSPENDED"),
@@ -82,7 +85,10 @@ impl FleetRejection {
                  the bound"
             ),
             Self::ShareUsed { what, most, advice } => {
-                format!("fleet {fleet} has bounds, so its share of the {what} is {most}: {advice}")
+                format!(
+                    "fleet {fleet} has bounds, so its share of the {what} is {most}: {advice}; \
+                     or let an admin raise `bounds.shares`"
+                )
             }
             Self::NeedsAdmin(action) => {
                 format!("only an admin may {action}, because of the bounds of fleet {fleet}")
@@ -94,6 +100,10 @@ impl FleetRejection {
             Self::KeyExposed(key) => format!(
                 "the secret {key} is or was the key of a route, so the bounds of fleet {fleet} \
                  keep it from agents: take {key} out of `secrets`, and let that change finish"
+            ),
+            Self::Overtaken => format!(
+                "this apply has stopped, because another manifest was applied to fleet {fleet} \
+                 meanwhile, or the fleet was deleted; apply again only if this file is the newer one"
             ),
             Self::Purging => format!(
                 "fleet {fleet} is being purged; its name is free once every node has erased its \

@@ -1,18 +1,18 @@
 //! Keeps the facts that outlive a fleet, and erases the records of a purged fleet.
 
-use alloc::{format, string::String, sync::Arc, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
     AgentId, FleetName, Revision, SecretName, Timestamp,
-    limits::{FLEETS_MAX, NAME_BYTES_MAX},
+    limits::{FLEETS_MAX, HOMES_REMEMBERED_MAX, NAME_BYTES_MAX},
 };
 
 #[cfg(test)]
 use crate::mistakes::Mistake;
 use crate::{
     model::{
-        Agent, AttemptEnd, Event, Fleet, Grant, Lifecycle, Models, Node, Provider, PurgeStage,
-        Suspension, Task, Tenancy, Usage,
+        Agent, AttemptEnd, Event, Fleet, Grant, Lifecycle, Models, Node, NodeStatus, Provider,
+        PurgeStage, Suspension, Task, Tenancy, Usage,
     },
     state::{
         State,
@@ -30,6 +30,11 @@ fn usage_of<'a>(
     fleet: &'a FleetName,
 ) -> impl Iterator<Item = &'a Usage> {
     usage_days(records).flat_map(move |day| usage_on(records, day, Some(fleet)))
+}
+
+fn is_more_than_claim(tenancy: &Tenancy) -> bool {
+    tenancy.claim.since.0 == 0
+        || *tenancy != Tenancy { claim: tenancy.claim, ..Tenancy::new(tenancy.fleet.clone()) }
 }
 
 /// Returns the name that remaining records use for a purged fleet, such as `shop-purged-17`.
@@ -132,7 +137,9 @@ impl State {
         if self.tables.tenancies.len() >= TENANCIES_MAX && self.tenancy(&tenancy.fleet).is_none() {
             let idle = self.tables.tenancies.values().filter(|it| it.stage == PurgeStage::Idle);
             let unused = idle.filter(|it| !self.fleets().contains_key(&it.fleet));
-            if let Some(oldest) = unused.min_by_key(|it| (it.is_bounded, it.purge)).cloned() {
+            if let Some(oldest) =
+                unused.min_by_key(|it| (it.is_bounded, it.claim.since, it.purge)).cloned()
+            {
                 self.tables.tenancies.remove(&oldest.fleet);
             }
         }
@@ -156,6 +163,24 @@ impl State {
         }
     }
 
+    /// Notes the nodes that cannot get files of a new fleet before they register again.
+    pub(crate) fn note_absent_nodes(&mut self, fleet: &FleetName) {
+        let fenced = self.nodes().values().filter(|node| node.status == NodeStatus::Fenced);
+        let mut absent_nodes: BTreeMap<_, _> = fenced.map(|node| (node.id, node.epoch)).collect();
+        // Any node may have files of an earlier fleet of this name.
+        let may_have_homes = || {
+            self.tables.homes.len() >= HOMES_REMEMBERED_MAX
+                || self.tables.homes.keys().chain(self.purges().keys()).any(|it| it.fleet == *fleet)
+        };
+        if !absent_nodes.is_empty() && may_have_homes() {
+            absent_nodes.clear();
+        }
+        let known = self.tenancy_or_new(fleet);
+        if known.absent_nodes != absent_nodes {
+            self.put_tenancy(Tenancy { absent_nodes, ..known });
+        }
+    }
+
     /// Frees the name of a deleted key for other secrets.
     pub(super) fn forget_key(&mut self, fleet: &FleetName, name: &SecretName) {
         if self.tenancy(fleet).is_some_and(|it| it.keys.contains(name))
@@ -168,7 +193,7 @@ impl State {
     /// Returns whether the state has anything of a name, so that the name is no typing error.
     pub(crate) fn has_trace_of(&self, fleet: &FleetName) -> bool {
         self.fleets().contains_key(fleet)
-            || self.tenancy(fleet).is_some()
+            || self.tenancy(fleet).is_some_and(is_more_than_claim)
             || self.task_counts().contains_key(fleet)
             || self.fleet_secrets(fleet).next().is_some()
             || self.grants_for(fleet).next().is_some()

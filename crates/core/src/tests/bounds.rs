@@ -30,6 +30,7 @@ const NETWORKS: [Network; 3] = [Network::Local, Network::Internet, Network::All]
 fn models(size: u8) -> Models {
     let units = 5 + u64::from(size);
     let bounds = Bounds {
+        shares: 0,
         agents: 3 + u32::from(size),
         memory_bytes: units * UNIT,
         cpu_millis: units * 10,
@@ -267,8 +268,11 @@ fn run_histories(config: ProptestConfig) -> Result<BTreeSet<&'static str>, Strin
                 );
             }
         }
-        purge_without_stops(&mut state.clone());
-        purge(&mut state);
+        // A deleted fleet may have left nothing to purge.
+        if state.has_trace_of(&fleet(0)) {
+            purge_without_stops(&mut state.clone());
+            purge(&mut state);
+        }
         Ok(())
     };
     TestRunner::new(config).run(&histories, run).map_err(|failure| failure.to_string())?;

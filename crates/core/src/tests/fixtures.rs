@@ -232,7 +232,7 @@ pub(crate) fn report(ports: u16) -> NodeReport {
 pub(crate) const NOW: Timestamp = Timestamp(1_000);
 
 pub(crate) fn command(operation: Operation) -> Command {
-    Command { at: NOW, request: None, operation, audit: None, by_admin: false }
+    Command { at: NOW, request: None, operation, audit: None, by_admin: false, planned_at: None }
 }
 
 pub(crate) fn fleet(name: u8) -> FleetName {

@@ -65,6 +65,7 @@ fn lose(state: &mut State, homes: &Homes) {
         operation: Operation::FenceNode(fence),
         audit: None,
         by_admin: false,
+        planned_at: None,
     };
     apply(state, 3_000, &fence).unwrap();
     assert_eq!(state.agent(&id()).unwrap().left, LEFT);
@@ -222,8 +223,14 @@ fn an_agent_whose_node_lost_its_home_gets_a_copy_or_waits() {
 
 /// Deletes the agent at [`LEFT`], and creates its name again without a node.
 fn create_again(state: &mut State, home: HomePolicy) {
-    let at_left =
-        |operation| Command { at: LEFT, request: None, operation, audit: None, by_admin: false };
+    let at_left = |operation| Command {
+        at: LEFT,
+        request: None,
+        operation,
+        audit: None,
+        by_admin: false,
+        planned_at: None,
+    };
     let agent = state.agent(&id()).unwrap().clone();
     let node = agent.placement.unwrap().node;
     let epoch = state.nodes()[&node].epoch;

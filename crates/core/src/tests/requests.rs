@@ -23,7 +23,7 @@ fn ask(rules: u32, state: &mut State, number: usize, at: Timestamp) {
         rules,
         state,
         index,
-        &Command { at, request, operation, audit: None, by_admin: false },
+        &Command { at, request, operation, audit: None, by_admin: false, planned_at: None },
     )
     .unwrap();
 }

@@ -69,6 +69,7 @@ pub(super) enum Step {
     Health { node: usize, is_closed: bool },
     Ban { node: usize, agent: usize },
     Writes { agent: usize },
+    Claim { agent: usize },
     Purge { agent: usize },
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
@@ -149,6 +150,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
         1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Ban { node, agent }),
         1 => any::<usize>().prop_map(|agent| Step::Writes { agent }),
+        1 => any::<usize>().prop_map(|agent| Step::Claim { agent }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
@@ -391,6 +393,14 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let ban =
                 model::Ban { kind: model::AgentKind::of(&agent.id.fleet, &agent.spec), until: NOW };
             Operation::SetBans(commands::SetBans { node: node(n)?.id, bans: vec![ban] })
+        }
+        Step::Claim { agent: n } => {
+            let claim = commands::WantedClaim {
+                fleet: agent(n)?.fleet,
+                digest: 1 + n as u64 % 3,
+                compared_at: fleet_types::Revision(u64::MAX),
+            };
+            Operation::ClaimFleets(commands::ClaimFleets { claims: vec![claim] })
         }
         Step::Writes { agent: n } => {
             let agent = state.agent(&agent(n)?)?;

@@ -158,6 +158,8 @@ pub struct Observed {
     pub(crate) turns: Turns,
     /// The source of `failing`.
     histories: Histories,
+    /// The entry of `allowed_hosts` that each agent has last lacked since its latest start began.
+    lacking_hosts: Mutex<BTreeMap<AgentId, String>>,
 }
 
 impl Default for Observed {
@@ -168,6 +170,7 @@ impl Default for Observed {
             changes,
             turns: Turns::default(),
             histories: Histories::default(),
+            lacking_hosts: Mutex::default(),
         }
     }
 }
@@ -180,6 +183,10 @@ impl Observed {
             observation.refused_hosts.clone_from(&known.refused_hosts);
         }
         self.store(&mut all, id, observation);
+    }
+
+    pub(crate) fn lacking_hosts(&self) -> std::sync::MutexGuard<'_, BTreeMap<AgentId, String>> {
+        self.lacking_hosts.lock().expect("no holder panics")
     }
 
     /// Changes the refused hosts of an agent, which its later observations keep.
@@ -224,7 +231,7 @@ impl Observed {
         mut observation: Observation,
     ) {
         observation.is_in_chat |= self.turns.is_in_chat(id);
-        observation.failing = self.histories.failing(id, observation.revision);
+        self.histories.amend(id, &mut observation);
         observation.since_ms = since_ms(all.get(id).map(Arc::as_ref), &observation, clock::now());
         if all.get(id).is_none_or(|known| **known != observation) {
             let observation = Arc::new(observation);
@@ -263,6 +270,7 @@ impl Observed {
         if gone {
             all.remove(id);
             self.histories.forget(id);
+            self.lacking_hosts().remove(id);
         }
         gone
     }

@@ -1,4 +1,4 @@
-//! Remembers how the messages of each agent have ended since the agent's latest orders.
+//! Remembers how the messages of each agent have ended with its present and previous version.
 
 use std::{
     collections::BTreeMap,
@@ -6,11 +6,11 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use fleet_core::scheduler::condition::{Outcome, Outcomes};
+use fleet_core::scheduler::condition::{Comparison, Failing, Outcome, Outcomes, Reason};
 use fleet_proto::{
     convert::condition::{failing, is_same_state},
-    host::{FailingMessages, Observation},
-    v1::SendMessageRequest,
+    host::{Observation, observation::Update},
+    v1::{SendMessageRequest, agent::State},
 };
 use fleet_runtime::clock;
 use fleet_types::AgentId;
@@ -49,6 +49,50 @@ struct History {
     /// Digest of the latest request id, because a repeat gets the same outcome again.
     request: u64,
     outcomes: Outcomes,
+    comparison: Comparison,
+    /// The uid, the generation and the number of the start of the latest ready process.
+    process: (u32, u64, u32),
+    /// True if the previous version kept failing, and this version has not replied yet.
+    is_in_doubt: bool,
+    /// The failures in that time, which count from the first one.
+    relapse: Option<Failing>,
+}
+
+impl History {
+    fn note(&mut self, text: u64, outcome: Outcome) {
+        let at = clock::now();
+        self.outcomes.note(text, outcome, at);
+        self.comparison.note(text, outcome);
+        self.is_in_doubt &= outcome != Outcome::Replied;
+        if outcome != Outcome::FailedAtModel {
+            let count = self.relapse.map_or(1, |it| it.count.saturating_add(1));
+            self.relapse =
+                self.is_in_doubt.then_some(Failing { count, at, reason: Reason::MessagesFailing });
+        }
+    }
+
+    fn failing(&self) -> Option<Failing> {
+        self.outcomes.failing().or(self.relapse)
+    }
+
+    fn is_failing(&self) -> bool {
+        self.failing().is_some_and(|it| it.reason != Reason::ModelFailing)
+    }
+
+    /// Begins anew if new orders have changed what the agent runs. A new label does not.
+    fn follow(&mut self, report: &Observation) {
+        let process = (report.uid, report.generation, report.starts);
+        let is_untouched = process == self.process && report.update() == Update::Unspecified;
+        if self.revision != report.revision && !is_untouched {
+            *self = Self {
+                comparison: self.comparison.next(self.is_failing()),
+                is_in_doubt: self.is_failing(),
+                ..Self::default()
+            };
+        }
+        self.revision = report.revision;
+        self.process = process;
+    }
 }
 
 /// The outcomes of the agents that have had messages.
@@ -76,18 +120,24 @@ impl Histories {
         }
         let mut all = self.all();
         let history = all.entry(id.clone()).or_default();
-        if history.revision != present.revision {
-            *history = History { revision: present.revision, ..History::default() };
-        }
+        history.follow(present);
         let is_repeat = history.request == message.request && message.request != digest("");
         if outcome == Outcome::Replied || !is_repeat {
             history.request = message.request;
-            history.outcomes.note(message.text, outcome, clock::now());
+            history.note(message.text, outcome);
         }
     }
 
-    pub(super) fn failing(&self, id: &AgentId, revision: u64) -> Option<FailingMessages> {
-        self.all().get(id).filter(|it| it.revision == revision)?.outcomes.failing().map(failing)
+    /// Adds the agent's failures to a report.
+    pub(super) fn amend(&self, id: &AgentId, report: &mut Observation) {
+        let mut all = self.all();
+        if let Some(history) = all.get_mut(id).filter(|_| report.state() == State::Ready) {
+            history.follow(report);
+        }
+        let history = all.get(id).filter(|it| it.revision == report.revision);
+        report.failing = history.and_then(History::failing).map(failing);
+        report.are_failures_new =
+            history.and_then(|it| it.comparison.are_failures_new(it.is_failing()));
     }
 
     pub(super) fn forget(&self, id: &AgentId) {

@@ -7,7 +7,7 @@ use fleet_definition::{
 use fleet_process::{Child, LAUNCH_FAILED};
 use fleet_proto::{
     host::{Observation, observation::Update},
-    v1::{agent::State as Reported, refused_host::Reason},
+    v1::agent::State as Reported,
 };
 use fleet_runtime::clock::boot_ms;
 use fleet_supervision::{HINDERED, State};
@@ -36,6 +36,11 @@ impl Task {
     /// Sends the current state of the agent to all watchers.
     pub(super) fn report(&self) {
         let state = self.reported_state();
+        // The hosts of an earlier process or command say nothing about this start.
+        let is_new = || self.node.observed.of(&self.id).is_none_or(|it| it.state() != state);
+        if state == Reported::Provisioning && is_new() {
+            self.node.observed.lacking_hosts().remove(&self.id);
+        }
         let mut message = self.life.message().to_owned();
         if let Some(ticket) = self.ticket_id.filter(|_| self.life.state() == State::Waiting) {
             message = self.node.start_queue.describe(ticket);
@@ -90,6 +95,7 @@ impl Task {
             is_in_chat: false,
             refused_hosts: Vec::new(),
             failing: None,
+            are_failures_new: None,
             since_ms: 0,
         };
         self.node.observed.report(&self.id, observation);
@@ -104,10 +110,9 @@ impl Task {
 
     /// Adds the latest refused host to a failure, because programs such as pip hide the refusal.
     fn with_refused_host(&self, message: String) -> String {
-        let known = self.node.observed.of(&self.id).filter(|_| self.life.state() != State::Stopped);
-        let mut hosts = known.iter().flat_map(|it| &it.refused_hosts);
-        match hosts.rfind(|it| matches!(it.reason(), Reason::NotListed | Reason::PrivateAddress)) {
-            Some(host) => format!("{message}; allowed_hosts lacks {}", host.missing_entry),
+        let lacking = self.node.observed.lacking_hosts().get(&self.id).cloned();
+        match lacking.filter(|_| self.life.state() != State::Stopped) {
+            Some(entry) => format!("{message}; allowed_hosts lacks {entry}"),
             None => message,
         }
     }

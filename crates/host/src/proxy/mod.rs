@@ -103,6 +103,9 @@ impl Proxy {
         let new = RefusedHost { host: text(host), reason: reason.into(), missing_entry };
         let mut clients = self.by_uid.lock().expect("no holder panics");
         let Some(client) = clients.get_mut(&uid) else { return };
+        if matches!(reason, Reason::NotListed | Reason::PrivateAddress) {
+            self.node.observed.lacking_hosts().insert(client.id.clone(), new.missing_entry.clone());
+        }
         if client.window_start.elapsed() >= REPORT_WINDOW {
             client.window_start = Instant::now();
             client.reports_in_window = 0;

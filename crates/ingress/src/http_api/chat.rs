@@ -147,6 +147,7 @@ impl HttpApi {
                 .map_err(|why| Refusal::invalid_field("Fleet-Repeats", &why))?,
             repeats_on_older_nodes: self.backend.chats_run_once() == Some(false),
         };
+        let retries_run_again = sender.retries_run_again;
         let wants_final_status = wants_final_status(head)?;
         let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
         let arrived: Instant = Instant::now();
@@ -183,7 +184,7 @@ impl HttpApi {
             Err(it) if is_langchain(head) => (Err(it.with_langchain_status()), None),
             Err(it) => (Err(it.clone()), Some(it).filter(Refusal::invites_forbidden_repeat)),
         };
-        ticket.answered(failure);
+        ticket.answered(failure.filter(|_| !retries_run_again));
         answer
     }
 }

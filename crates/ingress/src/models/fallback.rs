@@ -80,11 +80,13 @@ impl Admitted<'_> {
     /// Returns the first good answer, or else the error of the target that the agent has called.
     ///
     /// Every refusal leads to the next target, because proxies answer a wrong key or an unknown
-    /// model like an invalid request.
+    /// model like an invalid request. A setting of the cluster turns that off.
     pub(super) async fn pass(mut self, entry: &Entry, targets: &[Target<'_>]) -> Response<Body> {
         let mut queue: VecDeque<(&Target<'_>, bool)> =
             targets.iter().map(|it| (it, false)).collect();
         let mut error: Option<Box<Response<Body>>> = None;
+        let ends_at_refusal =
+            entry.routes.borrow().as_ref().is_some_and(|it| it.refusals_skip_fallbacks);
         let mut refusing: Vec<&Target<'_>> = Vec::new();
         while let Some((target, is_deferred)) = queue.pop_front() {
             // A paused target comes last, so that a pause never refuses a call.
@@ -114,6 +116,7 @@ impl Admitted<'_> {
                 // The agent needs this error to repeat the call without the reference. A fallback
                 // would keep the conversation for good, or ignore the reference and its history.
                 Cause::Reference => return *response,
+                Cause::Request if ends_at_refusal => return *response,
                 Cause::Request => refusing.push(target),
                 _ => {}
             }

@@ -27,6 +27,8 @@ pub struct BoundsEntry {
     allowed_hosts: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
     waiting_tasks: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    shares: u32,
 }
 
 impl From<BoundsEntry> for FleetBounds {
@@ -40,6 +42,7 @@ impl From<BoundsEntry> for FleetBounds {
             network: NetworkEntry(network),
             allowed_hosts,
             waiting_tasks,
+            shares,
         } = entry;
         let allowed_hosts = allowed_hosts.map(|hosts| HostList { hosts });
         Self {
@@ -51,6 +54,7 @@ impl From<BoundsEntry> for FleetBounds {
             network,
             allowed_hosts,
             waiting_tasks,
+            shares,
         }
     }
 }
@@ -66,6 +70,7 @@ impl From<FleetBounds> for BoundsEntry {
             network,
             allowed_hosts,
             waiting_tasks,
+            shares,
         } = bounds;
         let allowed_hosts = allowed_hosts.map(|it| it.hosts);
         let network: NetworkEntry = NetworkEntry(network);
@@ -78,6 +83,7 @@ impl From<FleetBounds> for BoundsEntry {
             network,
             allowed_hosts,
             waiting_tasks,
+            shares,
         }
     }
 }

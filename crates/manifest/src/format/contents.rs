@@ -1,6 +1,6 @@
 //! Reads all files that a manifest states for a fleet and its agents, and holds equal sets once.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
 use fleet_proto::{convert::files::check_total, v1::FileSet};
@@ -14,7 +14,7 @@ use super::{
 pub struct Contents {
     pub(crate) stated: Stated,
     /// The sets with their contents, by digest.
-    pub(crate) sets: BTreeMap<String, FileSet>,
+    pub(crate) sets: Arc<BTreeMap<String, FileSet>>,
     /// Digest of the fleet's own files; empty for none.
     pub(crate) of_fleet: String,
     /// The same for each agent, in the order of their names.
@@ -98,6 +98,6 @@ impl Stated {
             let skills = reader.read(bot.skills.as_ref(), &fleet.file_sets, beside);
             bot.skills = Some(TextOr::Text(skills.context("bot.skills").with_context(place)?));
         }
-        Ok(Contents { stated: self, sets: reader.sets, of_fleet, of_agents })
+        Ok(Contents { stated: self, sets: reader.sets.into(), of_fleet, of_agents })
     }
 }

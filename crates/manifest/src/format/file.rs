@@ -1,5 +1,7 @@
 //! The format of a manifest, which `plan` and `apply` read and `export` writes.
 
+mod keys;
+
 use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Result, anyhow, bail};

@@ -2,21 +2,24 @@
 //!
 //! The cluster itself decides which definitions differ, in [`update`](super::update).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use fleet_client::lookup::{display_agent, find_fleet};
+use fleet_client::{
+    lookup::{display_agent, find_fleet},
+    wait::has_exited,
+};
 use fleet_proto::{
-    convert::files::reference,
+    convert::{files::reference, models::parse_models},
     v1::{
-        Agent, AgentSpec, Fleet,
+        Agent, AgentSpec, Fleet, ManifestStep,
         agent::{DesiredState, State},
         agent_condition::Reason,
     },
 };
 use fleet_text::words::last;
 
-use super::{schedules::Schedules, sets::Sets, update::Update};
+use super::{Options, schedules::Schedules, sets::Sets, unstated, update::Update};
 use crate::{
     format::{Contents, file::same_text},
     session::{Note, Session},
@@ -50,12 +53,20 @@ pub struct Compared {
     pub missing: Vec<(String, Agent)>,
     /// Agents that exist, as the manifest states them.
     pub existing: Vec<Agent>,
-    /// Names of the existing agents that wait for their first node, or start there.
-    pub unstarted: Vec<String>,
-    /// Names of the existing agents that wait for a restart after an exit, or are parked.
+    /// Names of the existing agents that run, and are to go on.
+    pub running: Vec<String>,
+    /// Names of the existing agents that are down after an exit, or may be in a crash loop.
     pub down: Vec<String>,
-    /// Names of the other existing agents that do not serve, or that no probe has found ready.
-    pub doubtful: Vec<String>,
+    /// Names of the parked agents that `--retry` restarts.
+    pub retried: Vec<String>,
+    /// True if an agent is stopped although the manifest does not say so.
+    pub has_stopped_by_hand: bool,
+    /// The uid and the etag of each existing agent, by `FLEET/NAME`.
+    pub versions: BTreeMap<String, (u32, String)>,
+    /// The values that stay although the manifest does not state them.
+    pub unstated_values: Vec<ManifestStep>,
+    /// The options of the plan.
+    pub options: Options,
     /// Agents that exist and would have to be created anew.
     pub fixed: Vec<Fixed>,
     /// Names of agents that the manifest wants to run, or to be stopped, unlike now.
@@ -99,15 +110,16 @@ pub fn forget_ignored_environment(agent: &mut Agent) {
     }
 }
 
-/// Returns whether a finding can last although the agent is ready.
-fn needs_owner(reason: Reason) -> bool {
+/// Returns whether a finding is part of an ordinary start or stop.
+fn passes_soon(reason: Reason) -> bool {
     matches!(
         reason,
-        Reason::BudgetSpent
-            | Reason::PriceMissing
-            | Reason::ModelFailing
-            | Reason::ChannelFailing
-            | Reason::ChannelNotLinked
+        Reason::Stopped
+            | Reason::Starting
+            | Reason::Stopping
+            | Reason::Moving
+            | Reason::Unknown
+            | Reason::ChannelConnecting
     )
 }
 
@@ -122,6 +134,59 @@ fn fixed(stated: &AgentSpec, there: &AgentSpec) -> Vec<&'static str> {
 }
 
 impl Compared {
+    /// Decides whether an existing agent is to run, and says why it does not serve now.
+    fn compare_state(&mut self, note: Note<'_>, stated: Option<DesiredState>, there: &Agent) {
+        let name = display_agent(&there.name);
+        if let Some(stated) = stated.filter(|it| *it != there.desired_state()) {
+            self.switched.push((there.name.clone(), stated));
+            return;
+        }
+        if there.desired_state() == DesiredState::Stopped {
+            self.has_stopped_by_hand |= stated.is_none();
+            self.unstated_values.extend(
+                stated
+                    .is_none()
+                    .then(|| unstated::step(name, &["stopped"], "--reset starts the agent")),
+            );
+            return;
+        }
+        self.running.push(there.name.clone());
+        let is_parked = there.state() == State::CrashLooping;
+        if is_parked && self.options.retry {
+            self.retried.push(there.name.clone());
+        } else if is_parked || has_exited(there) || there.starts > 2 {
+            self.down.push(there.name.clone());
+        }
+        if let Some(it) =
+            there.condition.as_ref().filter(|it| !it.serving && !passes_soon(it.reason()))
+        {
+            let advice = if is_parked { "; --retry starts it again" } else { "" };
+            note(format!("warning: agent {name} does not serve now: {}{advice}", it.message));
+        }
+    }
+
+    /// Names the models whose calls a budget in money would refuse.
+    fn warn_of_missing_prices(&self, note: Note<'_>) {
+        let Ok(models) = parse_models(&self.fleet) else { return };
+        let has_budget = |spec: &AgentSpec| {
+            models.quota.limits_cost()
+                || !spec.cost_per_day.is_empty()
+                || !spec.cost_per_month.is_empty()
+        };
+        let used: BTreeSet<_> = self
+            .specs()
+            .filter(|(_, it)| has_budget(it))
+            .filter_map(|(_, it)| it.model.split_once('/'))
+            .collect();
+        for (route, model) in used.into_iter().filter(|it| models.prices.of(it.0, it.1).is_none()) {
+            note(format!(
+                "warning: agents of fleet {} cannot call {route}/{model}, because a budget in \
+                 money needs its price: add it to `prices`",
+                self.name
+            ));
+        }
+    }
+
     /// Compares an agent of the manifest with the existing agent of the same name.
     fn add(
         &mut self,
@@ -148,33 +213,22 @@ impl Compared {
             self.fixed.push(Fixed { id: id.into(), fields, node });
             return;
         }
-        if is_switch_stated && stated.desired_state() != there.desired_state() {
-            self.switched.push((there.name.clone(), stated.desired_state()));
-        }
-        if let (0, State::Pending) | (1, State::Provisioning | State::Starting) =
-            (there.generation, there.state())
-        {
-            self.unstarted.push(there.name.clone());
-        }
-        let serves = there.condition.as_ref().is_none_or(|condition| condition.serving);
-        if let Some(condition) = there.condition.as_ref().filter(|it| needs_owner(it.reason())) {
-            let name = display_agent(&there.name);
-            note(format!("warning: agent {name} does not serve now: {}", condition.message));
-        }
-        match there.state() {
-            _ if there.desired_state() == DesiredState::Stopped => {}
-            State::BackingOff | State::CrashLooping => self.down.push(there.name.clone()),
-            // An agent without a probe looks ready between its exits.
-            State::Ready if serves && !there.has_no_probe => {}
-            _ => self.doubtful.push(there.name.clone()),
-        }
+        self.compare_state(
+            note,
+            (is_switch_stated || self.options.reset).then(|| stated.desired_state()),
+            &there,
+        );
         let (name, etag) = (there.name, there.etag);
         self.existing.push(Agent { name, etag, spec: Some(spec), ..Agent::default() });
     }
 }
 
-/// Compares a fleet of a manifest with the fleet in the cluster, and takes its sets of files.
-pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> Result<Compared> {
+/// Compares a fleet of a manifest with the fleet in the cluster.
+pub(crate) async fn compare(
+    session: &Session<'_>,
+    contents: &Contents,
+    options: Options,
+) -> Result<Compared> {
     let Contents { stated, sets, of_fleet, of_agents } = contents;
     let found = find_fleet(session.client, &stated.name).await?;
     let mut there: BTreeMap<String, Agent> = if found.is_some() {
@@ -183,13 +237,23 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
     } else {
         BTreeMap::new()
     };
+    let present = found.clone().unwrap_or_default();
     let mut compared = Compared {
+        options,
+        versions: there
+            .iter()
+            .map(|(name, it)| (name.clone(), (it.uid, it.etag.clone())))
+            .collect(),
         file: stated.file.clone(),
         lines: stated.entry.lines.clone(),
         name: stated.name.clone(),
         exists: found.is_some(),
-        sets: Sets::new(std::mem::take(sets)),
-        fleet: stated.entry.fleet(&found.clone().unwrap_or_default()),
+        sets: Sets::new(sets.clone()),
+        fleet: if options.reset {
+            unstated::reset(&stated.entry, &present)
+        } else {
+            stated.entry.fleet(&present)
+        },
         ..Compared::default()
     };
     if let Some(present) = &found {
@@ -197,9 +261,10 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
         name_new_routes(session.note, &stated.name, present, &compared.fleet);
     }
     name_limits(session.note, &stated.name, found.as_ref(), &compared.fleet);
-    if stated.entry.files.is_some() {
+    compared.unstated_values.extend(unstated::of_fleet(stated, &compared.fleet));
+    if stated.entry.files.is_some() || options.reset {
         let files = reference(of_fleet);
-        compared.sets.compare(&stated.name, compared.fleet.files.as_ref(), files.as_ref());
+        compared.sets.compare(&stated.name, present.files.as_ref(), files.as_ref());
         compared.fleet.files = files;
     }
     for ((id, entry), digest) in stated.entry.agents.iter().zip(of_agents) {
@@ -229,6 +294,7 @@ pub(crate) async fn compare(session: &Session<'_>, contents: &mut Contents) -> R
     }
     let unstated = there.into_values().filter(|agent| !agent.deleting);
     compared.unstated = unstated.map(|agent| agent.name).collect();
+    compared.warn_of_missing_prices(session.note);
     Ok(compared)
 }
 

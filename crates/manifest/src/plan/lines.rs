@@ -57,6 +57,10 @@ impl Line {
         (fleet, stem, agent.len(), agent)
     }
 
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self.kind, Kind::NotStated | Kind::WaitFor | Kind::StaysStopped)
+    }
+
     /// Returns whether `apply` would do something, or refuse to.
     pub fn is_change(&self) -> bool {
         self.kind != Kind::NotStated
@@ -171,6 +175,9 @@ impl Compared {
         lines.extend(self.update.unfinished.iter().map(|change| {
             let (number, what) = (change.number, what(change));
             let (kind, detail) = match change.state() {
+                State::Stopped if self.options.retry => {
+                    (Kind::ResumeChange, format!("change {number} ({what}): {}", change.message))
+                }
                 State::Stopped => (
                     Kind::StaysStopped,
                     format!(
@@ -182,12 +189,19 @@ impl Compared {
             };
             Line::new(kind, self.name.clone(), detail)
         }));
+        lines.extend(
+            self.retried.iter().map(|name| {
+                Line::new(Kind::RestartAgent, display_agent(name), "it is parked".into())
+            }),
+        );
         lines.extend(self.switched.iter().map(|(name, desired)| {
             let what = match desired {
                 DesiredState::Stopped => Kind::StopAgent,
                 _ => Kind::StartAgent,
             };
-            Line::new(what, display_agent(name), "as the file states".into())
+            let is_reset = self.options.reset && what == Kind::StartAgent;
+            let why = if is_reset { "the file does not stop it" } else { "as the file states" };
+            Line::new(what, display_agent(name), why.into())
         }));
         lines
     }

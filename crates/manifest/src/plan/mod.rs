@@ -1,20 +1,26 @@
 //! Finds out what `apply` would change.
 //!
-//! [`rehearse_all`] asks the cluster for a dry run of the whole manifest, and collects all faults.
+//! [`plan`] asks the cluster for a dry run of the whole manifest, and collects all faults.
 
+pub(crate) mod claims;
 pub(crate) mod diff;
 pub(crate) mod lines;
 pub mod prune;
+mod review;
 pub mod schedules;
 pub(crate) mod sets;
+mod unstated;
 pub(crate) mod update;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use anyhow::{Result, ensure};
 use fleet_client::{Link, is_unanswered, lookup::display_agent};
 use fleet_proto::v1::{
-    self, Agent, CreateAgentRequest, PlanAgentsRequest, PlannedFleet,
+    self, Agent, CreateAgentRequest, ManifestStep, PlanAgentsRequest, PlannedFleet,
     agent_service_client::AgentServiceClient, manifest_step::Kind,
 };
 use fleet_text::words::last;
@@ -24,11 +30,12 @@ use fleet_types::limits::{
 use prost::Message as _;
 use tonic::Code;
 
-pub use self::{diff::forget_ignored_environment, lines::Line};
 use self::{
+    claims::Digests,
     diff::{Compared, compare},
     lines::placed,
 };
+pub use self::{diff::forget_ignored_environment, lines::Line, review::ReviewedPlan};
 use crate::{
     format::Contents,
     keys::key_of,
@@ -49,16 +56,20 @@ const BESIDE: usize = 8;
 const FAULTS_SHOWN_MAX: usize = 100;
 
 /// The options that `plan` and `apply` share.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct Options {
     /// True if agents are created even if not all would fit after the loss of the largest node.
     pub allow_overcommit: bool,
     /// Number of the agents and schedules to delete, because the manifests do not name them.
     pub prune: Option<usize>,
+    /// True if values that the manifests do not state return to their defaults.
+    pub reset: bool,
+    /// True if stopped changes are resumed, and parked agents restarted.
+    pub retry: bool,
 }
 
 /// Result of the dry run.
-pub struct Rehearsal {
+pub(crate) struct Rehearsal {
     pub(crate) options: Options,
     pub(crate) compared: Vec<Compared>,
     /// Lines for the agents that would be created.
@@ -84,9 +95,10 @@ pub(crate) fn service(channel: Link) -> AgentServiceClient<Link> {
 
 /// Divides the missing fleets and agents into as few calls as possible, each of at most `bytes_max`
 /// bytes. A fleet whose agents do not fit into one call is in several calls.
-pub(crate) fn calls(all: &[Compared], bytes_max: usize) -> Vec<Vec<PlannedFleet>> {
+pub(crate) fn calls(all: &[impl Borrow<Compared>], bytes_max: usize) -> Vec<Vec<PlannedFleet>> {
     // Keep 1 KiB for the other fields of the call.
     let bytes_max = bytes_max - 1_024;
+    let all: Vec<&Compared> = all.iter().map(Borrow::borrow).collect();
     let mut calls: Vec<Vec<PlannedFleet>> = vec![Vec::new()];
     let (mut agents, mut bytes): (usize, usize) = (0, 0);
     for compared in all.iter().filter(|it| !it.exists || !it.missing.is_empty()) {
@@ -168,7 +180,16 @@ async fn rehearse_updates(
             continue;
         }
         match update::rehearse(session, it).await {
-            Ok(update) => it.update = update,
+            Ok(update) => {
+                // The change restarts these agents itself.
+                it.retried.retain(|name| {
+                    update
+                        .effects
+                        .get(name)
+                        .is_none_or(|it| it.cost() == v1::change_effect::Cost::None)
+                });
+                it.update = update;
+            }
             Err(status) if is_unanswered(&status) => return Err(status.into()),
             Err(status) => {
                 let text = format!("{}: {}", it.file, why(&status));
@@ -267,18 +288,26 @@ fn secret_names(session: &Session<'_>, fleet: &Compared) -> Vec<String> {
     names.into_iter().cloned().collect()
 }
 
+fn tell_unstated(session: &Session<'_>, compared: &[Compared]) {
+    let mut values = compared.iter().flat_map(|it| &it.unstated_values);
+    values.by_ref().take(FAULTS_SHOWN_MAX).for_each(|it| session.note(it.detail.clone()));
+    if let more @ 1.. = values.count() {
+        session.note(format!("not stated: values of {more} more fleets, agents or schedules"));
+    }
+}
+
 /// Compares manifests with the cluster, and asks for the dry run.
 ///
 /// # Errors
-/// When the cluster does not answer, refuses the caller, or `prune` is the wrong number.
-pub async fn rehearse_all(
+/// When the cluster does not answer, or refuses the caller.
+pub(crate) async fn rehearse_all(
     session: &Session<'_>,
-    mut stated: Vec<Contents>,
+    stated: &[Contents],
     options: Options,
 ) -> Result<Rehearsal> {
     let mut compared = Vec::with_capacity(stated.len());
-    for fleet in &mut stated {
-        compared.push(compare(session, fleet).await?);
+    for fleet in stated {
+        compared.push(compare(session, fleet, options).await?);
     }
     let fleets: Vec<_> = compared.iter().map(|it| &it.fleet).collect();
     let specs: Vec<_> = compared.iter().flat_map(Compared::specs).map(|(_, spec)| spec).collect();
@@ -300,11 +329,12 @@ pub async fn rehearse_all(
     let mut of_schedules = Vec::new();
     for (Contents { stated, .. }, fleet) in stated.iter().zip(&mut compared) {
         let rehearsed = schedules::rehearse(session, stated, fleet, options.prune.is_some()).await;
-        let (schedules, refusals) = rehearsed?;
+        let (mut schedules, refusals) = rehearsed?;
+        fleet.unstated_values.append(&mut schedules.unstated_values);
         fleet.schedules = schedules;
         of_schedules.extend(refusals);
     }
-    prune::check(&compared, options.prune)?;
+    tell_unstated(session, &compared);
     let mut faults = rehearse_updates(session, &mut compared).await?;
     faults.extend(of_schedules);
     rehearse(session, compared, faults, options).await
@@ -376,7 +406,10 @@ impl Rehearsal {
     /// Returns whether everything is as the manifests say, apart from agents that they do not name.
     pub(crate) fn is_empty(&self) -> bool {
         let is_same = |it: &Compared| {
-            it.update.is_empty() && it.switched.is_empty() && it.schedules.is_empty()
+            it.update.is_empty()
+                && it.switched.is_empty()
+                && it.retried.is_empty()
+                && it.schedules.is_empty()
         };
         self.missing().is_empty() && self.compared.iter().all(is_same)
     }
@@ -400,11 +433,39 @@ pub(crate) fn counted(fleets: usize, agents: usize) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
-/// Returns the lines of the plan.
+/// The result of `plan`.
+pub struct Plan {
+    /// The steps.
+    pub lines: Vec<Line>,
+    /// Number of agents and schedules that the manifests do not name.
+    pub unstated_count: usize,
+    /// The values that stay although the manifests do not state them.
+    pub unstated_values: Vec<ManifestStep>,
+    /// The permission to take these steps.
+    pub reviewed: ReviewedPlan,
+}
+
+/// Returns what `apply` would do.
 ///
 /// # Errors
-/// When the cluster refuses something in the manifests.
-pub async fn lines(session: &Session<'_>, rehearsal: Rehearsal) -> Result<Vec<Line>> {
+/// When the cluster refuses something in the manifests, or `prune` is the wrong number.
+pub async fn plan(session: &Session<'_>, stated: &[Contents], options: Options) -> Result<Plan> {
+    let digests = Digests::of(stated, options.reset);
+    let claims = digests.claims(session, None, "").await?;
+    claims.tell(session);
+    let rehearsal = Box::pin(rehearse_all(session, stated, options)).await?;
+    prune::check(&rehearsal.compared, options.prune)?;
+    let unstated_values =
+        rehearsal.compared.iter().flat_map(|it| it.unstated_values.clone()).collect();
+    Ok(Plan {
+        unstated_count: rehearsal.unstated_count(),
+        unstated_values,
+        reviewed: ReviewedPlan::of(&rehearsal, &digests, &claims),
+        lines: lines(session, rehearsal).await?,
+    })
+}
+
+async fn lines(session: &Session<'_>, rehearsal: Rehearsal) -> Result<Vec<Line>> {
     if !rehearsal.faults.is_empty()
         && let Some(refusal) = rehearsal.refusal()
     {

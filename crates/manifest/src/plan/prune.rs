@@ -1,5 +1,7 @@
 //! The option `--prune`, which deletes agents and schedules that the manifests do not name.
 
+use std::collections::BTreeSet;
+
 use anyhow::Result;
 use fleet_client::{Client, call, lookup::display_agent, request_id};
 use fleet_proto::{
@@ -37,6 +39,11 @@ fn schedules_of(compared: &[Compared]) -> impl Iterator<Item = &String> {
     compared.iter().flat_map(|it| &it.schedules.unstated)
 }
 
+/// Returns the resource names of those agents and schedules.
+pub(crate) fn all(compared: &[Compared]) -> BTreeSet<String> {
+    names(compared).into_iter().chain(schedules_of(compared).cloned()).collect()
+}
+
 fn names(compared: &[Compared]) -> Vec<String> {
     compared.iter().flat_map(|it| it.unstated.iter().cloned()).collect()
 }
@@ -62,10 +69,16 @@ pub(crate) fn check(compared: &[Compared], expected: Option<usize>) -> Result<()
 
 /// Asks the cluster to delete the schedules and agents that the manifests do not name. Returns the
 /// names of the agents.
-pub(crate) async fn ask(session: &Session<'_>, compared: &[Compared]) -> Result<Vec<String>> {
-    let unstated: Vec<String> = schedules_of(compared).cloned().collect();
-    schedules::delete(session, &unstated).await?;
-    let names = names(compared);
+pub(crate) async fn ask(session: &Session<'_>, fleet: &Compared) -> Result<Vec<String>> {
+    schedules::delete(session, &fleet.schedules.unstated).await?;
+    // Somebody may have given a name to a new agent during the waits.
+    let planned: BTreeSet<u32> =
+        fleet.unstated.iter().map(|name| fleet.versions[&display_agent(name)].0).collect();
+    let present = session.list_agents(&fleet.name).await?.into_iter();
+    let names: Vec<String> = present
+        .filter(|it| planned.contains(&it.uid) && fleet.unstated.binary_search(&it.name).is_ok())
+        .map(|it| it.name)
+        .collect();
     delete_agents(session.client, &names).await?;
     for name in &names {
         session.progress(format!(

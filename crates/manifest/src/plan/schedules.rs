@@ -9,12 +9,12 @@ use fleet_client::{is_unanswered, request_id};
 use fleet_proto::{
     later_fields::API_VERSION,
     resource::shortened,
-    v1::{Schedule, SetScheduleRequest, SetScheduleResponse, manifest_step::Kind},
+    v1::{ManifestStep, Schedule, SetScheduleRequest, SetScheduleResponse, manifest_step::Kind},
 };
 use fleet_text::words::last;
 use tonic::{Code, Status};
 
-use super::{diff::Compared, lines::Line};
+use super::{diff::Compared, lines::Line, unstated};
 use crate::{
     format::{FleetEntry, Stated, schedules::ScheduleEntry},
     refusal::{Refusal, why},
@@ -37,6 +37,8 @@ pub struct Schedules {
     switched: Vec<(String, bool)>,
     /// Names of the schedules that exist and that the manifest does not state.
     pub unstated: Vec<String>,
+    /// The schedules that stay paused although the manifest does not say so.
+    pub unstated_values: Vec<ManifestStep>,
 }
 
 async fn set(
@@ -83,6 +85,7 @@ struct Comparison<'a> {
     agents: Vec<&'a str>,
     /// The schedules in the cluster that no entry has named yet, by their names in the fleet.
     there: BTreeMap<String, Schedule>,
+    reset: bool,
     result: Schedules,
 }
 
@@ -122,7 +125,15 @@ impl Comparison<'_> {
             self.session.note(format!("warning: schedule {}/{id}: {text}", self.fleet));
         }
         let is_paused = there.as_ref().is_some_and(|there| there.paused);
-        if let Some(paused) = entry.paused.filter(|paused| *paused != is_paused) {
+        let paused = entry.paused.or(self.reset.then_some(false));
+        if is_paused && paused.is_none() {
+            self.result.unstated_values.push(unstated::step(
+                shortened(&schedule.name),
+                &["paused"],
+                "--reset resumes the schedule",
+            ));
+        }
+        if let Some(paused) = paused.filter(|paused| *paused != is_paused) {
             self.result.switched.push((schedule.name.clone(), paused));
         }
         if answer.changed {
@@ -130,7 +141,7 @@ impl Comparison<'_> {
                 Some(there) => differences(&schedule, there),
                 None => format!("for {}", schedule.recipient),
             };
-            let next = answer.next_times.first().filter(|_| !entry.paused.unwrap_or(is_paused));
+            let next = answer.next_times.first().filter(|_| !paused.unwrap_or(is_paused));
             let detail = next.map_or(what.clone(), |next| format!("{what}; next at {next}"));
             self.result.changed.push(Changed { schedule, existed: answer.existed, detail });
         }
@@ -156,6 +167,7 @@ pub(crate) async fn rehearse(
         fleet: &stated.name,
         agents: stated.entry.agents.keys().map(String::as_str).chain(kept).collect(),
         there: there.into_iter().map(|it| (last(&it.name).to_owned(), it)).collect(),
+        reset: compared.options.reset,
         result: Schedules::default(),
     };
     let mut refusals = Vec::new();

@@ -33,7 +33,7 @@ use crate::{
 #[derive(Default)]
 pub struct Sets {
     /// The sets with their contents, by digest.
-    contents: BTreeMap<String, FileSet>,
+    contents: Arc<BTreeMap<String, FileSet>>,
     /// Changes from one digest to another, each with the fleet or the agents that it concerns.
     changes: BTreeMap<(String, String), Vec<String>>,
 }
@@ -52,7 +52,7 @@ fn described(file: &File) -> String {
 }
 
 impl Sets {
-    pub(crate) fn new(contents: BTreeMap<String, FileSet>) -> Self {
+    pub(crate) fn new(contents: Arc<BTreeMap<String, FileSet>>) -> Self {
         Self { contents, changes: BTreeMap::new() }
     }
 

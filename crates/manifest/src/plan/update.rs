@@ -128,12 +128,15 @@ pub(crate) async fn carry_out(
     trial_seconds: u32,
 ) -> Result<Vec<u64>> {
     let mut begun = Vec::new();
-    let Update { fleet_fields, effects, .. } = &compared.update;
+    let Update { fleet_fields, effects, unfinished } = &compared.update;
     let changed = compared.existing.iter().filter(|agent| effects.contains_key(&agent.name));
     for agents in parts(compared, changed) {
         let request =
             UpdateFleetAndAgentsRequest { at_once, trial_seconds, ..request(compared, agents) };
         let answer = call(session, request).await.map_err(|it| interrupted(&it, &compared.name))?;
+        // An equal apply may have begun the change a moment ago.
+        let is_new = |it: &u64| unfinished.iter().all(|known| known.number != *it);
+        begun.extend(answer.unfinished.iter().map(|it| it.number).filter(is_new));
         if !answer.effects.is_empty() {
             begun.push(answer.change_number);
         }

@@ -75,12 +75,13 @@ pub fn bounds_in_words(bounds: &FleetBounds, used: Option<&FleetBounds>) -> Stri
     };
     let network =
         (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name()));
-    let parts: [Option<String>; 7] = [
+    let parts: [Option<String>; 8] = [
         part("agents", |it| it.agents.into(), |it| it.to_string()),
         part("memory", |it| it.memory_bytes, rounded_size),
         part("cpus", |it| it.cpu_millis, cores),
         part("disk", |it| it.disk_bytes, rounded_size),
         part("waiting tasks", |it| it.waiting_tasks.into(), |it| it.to_string()),
+        (bounds.shares > 0).then(|| format!("shares {}", bounds.shares)),
         Some(format!("priority {}", bounds.priority)),
         bounds.allowed_hosts.as_ref().map(|it| format!("hosts {}", it.line())).or(network),
     ];

@@ -52,6 +52,7 @@ pub(super) fn show(bounds: &Bounds) -> v1::FleetBounds {
         network: models::network(bounds.network),
         allowed_hosts: bounds.allowed_hosts.as_ref().map(allowed_hosts::show),
         waiting_tasks: bounds.waiting_tasks,
+        shares: bounds.shares,
     }
 }
 
@@ -102,6 +103,7 @@ pub fn parse(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
         network: allowed_hosts::parse_network("fleet.bounds", bounds.network, hosts)?,
         allowed_hosts: allowed_hosts::parse("fleet.bounds", hosts)?,
         waiting_tasks: bounds.waiting_tasks,
+        shares: bounds.shares,
     })
 }
 

@@ -11,6 +11,11 @@ pub fn show(settings: Compatibility) -> v1::Compatibility {
         results_as_text: Some(settings.results_as_text),
         swap_beside_limit: Some(settings.swap_beside_limit),
         cautious_updates: Some(settings.cautious_updates),
+        updates_clear_fields: Some(settings.updates_clear_fields),
+        webhooks_pass_errors: Some(settings.webhooks_pass_errors),
+        retries_run_again: Some(settings.retries_run_again),
+        refusals_skip_fallbacks: Some(settings.refusals_skip_fallbacks),
+        trials_ignore_chats: Some(settings.trials_ignore_chats),
     }
 }
 
@@ -21,6 +26,11 @@ pub fn parse(stated: v1::Compatibility) -> SetCompatibility {
         results_as_text: stated.results_as_text,
         swap_beside_limit: stated.swap_beside_limit,
         cautious_updates: stated.cautious_updates,
+        updates_clear_fields: stated.updates_clear_fields,
+        webhooks_pass_errors: stated.webhooks_pass_errors,
+        retries_run_again: stated.retries_run_again,
+        refusals_skip_fallbacks: stated.refusals_skip_fallbacks,
+        trials_ignore_chats: stated.trials_ignore_chats,
     }
 }
 
@@ -31,6 +41,11 @@ pub(super) fn put(settings: Compatibility) -> Option<storage::Compatibility> {
         results_as_text: Some(settings.results_as_text),
         swap_beside_limit: Some(settings.swap_beside_limit),
         cautious_updates: Some(settings.cautious_updates),
+        updates_clear_fields: settings.updates_clear_fields.then_some(true),
+        webhooks_pass_errors: settings.webhooks_pass_errors.then_some(true),
+        retries_run_again: settings.retries_run_again.then_some(true),
+        refusals_skip_fallbacks: settings.refusals_skip_fallbacks.then_some(true),
+        trials_ignore_chats: settings.trials_ignore_chats.then_some(true),
     })
 }
 
@@ -40,6 +55,11 @@ pub(super) fn get(stored: storage::Compatibility) -> Compatibility {
         results_as_text: stored.results_as_text(),
         swap_beside_limit: stored.swap_beside_limit(),
         cautious_updates: stored.cautious_updates(),
+        updates_clear_fields: stored.updates_clear_fields(),
+        webhooks_pass_errors: stored.webhooks_pass_errors(),
+        retries_run_again: stored.retries_run_again(),
+        refusals_skip_fallbacks: stored.refusals_skip_fallbacks(),
+        trials_ignore_chats: stored.trials_ignore_chats(),
     }
 }
 
@@ -49,6 +69,11 @@ pub(super) fn put_command(command: &SetCompatibility) -> storage::Compatibility 
         results_as_text: command.results_as_text,
         swap_beside_limit: command.swap_beside_limit,
         cautious_updates: command.cautious_updates,
+        updates_clear_fields: command.updates_clear_fields,
+        webhooks_pass_errors: command.webhooks_pass_errors,
+        retries_run_again: command.retries_run_again,
+        refusals_skip_fallbacks: command.refusals_skip_fallbacks,
+        trials_ignore_chats: command.trials_ignore_chats,
     }
 }
 
@@ -58,5 +83,10 @@ pub(super) fn get_command(stored: storage::Compatibility) -> SetCompatibility {
         results_as_text: stored.results_as_text,
         swap_beside_limit: stored.swap_beside_limit,
         cautious_updates: stored.cautious_updates,
+        updates_clear_fields: stored.updates_clear_fields,
+        webhooks_pass_errors: stored.webhooks_pass_errors,
+        retries_run_again: stored.retries_run_again,
+        refusals_skip_fallbacks: stored.refusals_skip_fallbacks,
+        trials_ignore_chats: stored.trials_ignore_chats,
     }
 }

@@ -37,6 +37,9 @@ pub struct SetRoutesRequest {
     /// The day for which the tokens are counted, in days since 1970.
     #[prost(uint32, tag = "3")]
     pub day: u32,
+    /// The cluster's setting of that name.
+    #[prost(bool, tag = "1200")]
+    pub refusals_skip_fallbacks: bool,
 }
 impl ::prost::Name for SetRoutesRequest {
     const NAME: &'static str = "SetRoutesRequest";
@@ -2360,6 +2363,10 @@ pub struct Observation {
     /// The agent is parked for crashes, and not for a final exit or a limit.
     #[prost(bool, tag = "1200")]
     pub is_curable: bool,
+    /// True if the latest messages have failed, and the agent's previous version does not explain that.
+    /// Absent without such failures, and in the reports of earlier releases.
+    #[prost(bool, optional, tag = "1201")]
+    pub are_failures_new: ::core::option::Option<bool>,
 }
 /// Nested message and enum types in `Observation`.
 pub mod observation {
@@ -6767,6 +6774,9 @@ pub struct CheckPathResponse {
     /// The generation of the agent of a stored path, if a keeper should copy its HOME.
     #[prost(uint64, optional, tag = "4")]
     pub copied_generation: ::core::option::Option<u64>,
+    /// The cluster's setting `webhooks_pass_errors`.
+    #[prost(bool, tag = "5")]
+    pub passes_errors: bool,
 }
 impl ::prost::Name for CheckPathResponse {
     const NAME: &'static str = "CheckPathResponse";

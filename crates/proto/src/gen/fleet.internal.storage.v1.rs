@@ -4012,6 +4012,9 @@ pub struct Bounds {
     /// Number of waiting tasks from which on the fleet accepts no task.
     #[prost(uint32, tag = "7")]
     pub waiting_tasks: u32,
+    /// Number of shares of the cluster's pools; 0 for one. Since rules 12.
+    #[prost(uint32, tag = "1200")]
+    pub shares: u32,
 }
 impl ::prost::Name for Bounds {
     const NAME: &'static str = "Bounds";
@@ -4047,7 +4050,7 @@ impl ::prost::Name for AgentDefaults {
     }
 }
 /// The facts about a name whose fleet has had bounds or was purged.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TenancyRecord {
     /// The name.
     #[prost(string, tag = "1")]
@@ -4076,6 +4079,12 @@ pub struct TenancyRecord {
     /// Absent unless the fleet is suspended.
     #[prost(message, optional, tag = "830")]
     pub suspension: ::core::option::Option<Suspension>,
+    /// The latest apply. Since rules 12.
+    #[prost(message, optional, tag = "1200")]
+    pub claim: ::core::option::Option<Claim>,
+    /// Epochs of the nodes that were fenced when the fleet was created. Since rules 12.
+    #[prost(btree_map = "uint64, uint64", tag = "1201")]
+    pub absent_nodes: ::prost::alloc::collections::BTreeMap<u64, u64>,
 }
 impl ::prost::Name for TenancyRecord {
     const NAME: &'static str = "TenancyRecord";
@@ -4102,6 +4111,21 @@ pub struct Compatibility {
     /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
     #[prost(bool, optional, tag = "4")]
     pub cautious_updates: ::core::option::Option<bool>,
+    /// An update that states no version counts as 0.4.0, so it clears the fields of that release.
+    #[prost(bool, optional, tag = "5")]
+    pub updates_clear_fields: ::core::option::Option<bool>,
+    /// The sender of a stored webhook gets a running agent's error, and nothing is stored.
+    #[prost(bool, optional, tag = "6")]
+    pub webhooks_pass_errors: ::core::option::Option<bool>,
+    /// The retry of a failed chat runs a new turn at once.
+    #[prost(bool, optional, tag = "7")]
+    pub retries_run_again: ::core::option::Option<bool>,
+    /// A request that a provider refuses as invalid goes to no fallback.
+    #[prost(bool, optional, tag = "8")]
+    pub refusals_skip_fallbacks: ::core::option::Option<bool>,
+    /// Failed chats neither hold a change up nor put it back.
+    #[prost(bool, optional, tag = "9")]
+    pub trials_ignore_chats: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Compatibility {
     const NAME: &'static str = "Compatibility";
@@ -4306,6 +4330,32 @@ impl ::prost::Name for Ban {
         "/fleet.internal.storage.v1.Ban".into()
     }
 }
+/// The right of one manifest to write a fleet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Claim {
+    /// Digest of the fleet's part of the manifest; 0 if no manifest has the right.
+    #[prost(fixed64, tag = "1")]
+    pub digest: u64,
+    /// Revision at which the right began or ended.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    /// Revision of the latest write of an apply.
+    #[prost(uint64, tag = "3")]
+    pub written: u64,
+    /// A number that fleets share once they have been in one manifest.
+    #[prost(fixed64, tag = "4")]
+    pub group: u64,
+}
+impl ::prost::Name for Claim {
+    const NAME: &'static str = "Claim";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Claim".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Claim".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -4346,10 +4396,13 @@ pub struct Command {
     /// True if an admin's call has caused the command.
     #[prost(bool, tag = "453")]
     pub by_admin: bool,
+    /// For a step of an apply, the revision at which the apply held its claims. Since rules 12.
+    #[prost(uint64, optional, tag = "1203")]
+    pub planned_at: ::core::option::Option<u64>,
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1202, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4535,6 +4588,9 @@ pub mod command {
         /// Replaces the health of a node.
         #[prost(message, tag = "214")]
         SetHealth(super::SetHealth),
+        /// Since rules 12.
+        #[prost(message, tag = "1202")]
+        ClaimFleets(super::ClaimFleets),
         /// Since rules 12.
         #[prost(message, tag = "1201")]
         SetBans(super::SetBans),
@@ -6281,5 +6337,45 @@ impl ::prost::Name for SetBans {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.SetBans".into()
+    }
+}
+/// Gives a manifest the right to write fleets.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClaimFleets {
+    /// The fleets of the manifest.
+    #[prost(message, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<WantedClaim>,
+}
+impl ::prost::Name for ClaimFleets {
+    const NAME: &'static str = "ClaimFleets";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ClaimFleets".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ClaimFleets".into()
+    }
+}
+/// The wish of a manifest for one fleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WantedClaim {
+    /// Name of the fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Digest of the fleet's part of the manifest.
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
+    /// The revision before the comparison.
+    #[prost(uint64, tag = "3")]
+    pub compared_at: u64,
+}
+impl ::prost::Name for WantedClaim {
+    const NAME: &'static str = "WantedClaim";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.WantedClaim".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.WantedClaim".into()
     }
 }

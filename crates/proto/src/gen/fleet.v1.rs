@@ -1522,6 +1522,10 @@ pub struct FleetBounds {
     /// Number of waiting tasks from which on the fleet accepts no task.
     #[prost(uint32, tag = "7")]
     pub waiting_tasks: u32,
+    /// Number of shares of the cluster's large port blocks, schedules, secrets and files that the fleet
+    /// may take. Default: 1.
+    #[prost(uint32, tag = "1200")]
+    pub shares: u32,
 }
 impl ::prost::Name for FleetBounds {
     const NAME: &'static str = "FleetBounds";
@@ -17688,6 +17692,10 @@ pub struct UpdateAgentResponse {
     /// Earlier changes of the agent's definition that are still unfinished after this call.
     #[prost(message, repeated, tag = "91")]
     pub unfinished: ::prost::alloc::vec::Vec<Change>,
+    /// Paths of the unset fields that have kept their values, because the client may not know them.
+    /// State `api_version` to clear them.
+    #[prost(string, repeated, tag = "1200")]
+    pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateAgentResponse {
     const NAME: &'static str = "UpdateAgentResponse";
@@ -17756,6 +17764,10 @@ pub struct UpdateFleetResponse {
     /// Earlier changes of the fleet's definition that are still unfinished after this call.
     #[prost(message, repeated, tag = "91")]
     pub unfinished: ::prost::alloc::vec::Vec<Change>,
+    /// Paths of the unset fields that have kept their values, because the client may not know them.
+    /// State `api_version` to clear them.
+    #[prost(string, repeated, tag = "1200")]
+    pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateFleetResponse {
     const NAME: &'static str = "UpdateFleetResponse";
@@ -17831,6 +17843,10 @@ pub struct UpdateFleetAndAgentsResponse {
     /// One sentence for each part of a runtime's tuning that the named agents would lack.
     #[prost(string, repeated, tag = "340")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of the unset fields that have kept their values, because the client may not know them.
+    /// State `api_version` to clear them.
+    #[prost(string, repeated, tag = "1200")]
+    pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsResponse {
     const NAME: &'static str = "UpdateFleetAndAgentsResponse";
@@ -19199,6 +19215,10 @@ pub struct SetScheduleResponse {
     /// `attempts_max` and `attempt_timeout`.
     #[prost(uint32, tag = "76")]
     pub attempts_max: u32,
+    /// Paths of the unset fields that have kept their values, because the client may not know them.
+    /// State `api_version` to clear them.
+    #[prost(string, repeated, tag = "1200")]
+    pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for SetScheduleResponse {
     const NAME: &'static str = "SetScheduleResponse";
@@ -20091,7 +20111,7 @@ pub struct MovePolicy {
     /// Healing is on by default. A request without this field leaves the setting as it is.
     #[prost(bool, optional, tag = "3")]
     pub heal: ::core::option::Option<bool>,
-    /// Whether agents that are parked for crashes are tried again every few minutes. It is true in a
+    /// True if agents that are parked for crashes are tried again every few minutes. It is true in a
     /// new cluster, and false after an upgrade from 0.5.0. A request without the field keeps the value.
     #[prost(bool, optional, tag = "4")]
     pub retry_parked: ::core::option::Option<bool>,
@@ -20294,6 +20314,21 @@ pub struct Compatibility {
     /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
     #[prost(bool, optional, tag = "4")]
     pub cautious_updates: ::core::option::Option<bool>,
+    /// An update that states no version counts as 0.4.0, so it clears the fields of that release.
+    #[prost(bool, optional, tag = "5")]
+    pub updates_clear_fields: ::core::option::Option<bool>,
+    /// The sender of a stored webhook gets a running agent's error, and nothing is stored.
+    #[prost(bool, optional, tag = "6")]
+    pub webhooks_pass_errors: ::core::option::Option<bool>,
+    /// The retry of a failed chat runs a new turn at once.
+    #[prost(bool, optional, tag = "7")]
+    pub retries_run_again: ::core::option::Option<bool>,
+    /// A request that a provider refuses as invalid goes to no fallback.
+    #[prost(bool, optional, tag = "8")]
+    pub refusals_skip_fallbacks: ::core::option::Option<bool>,
+    /// Failed chats neither hold a change up nor put it back.
+    #[prost(bool, optional, tag = "9")]
+    pub trials_ignore_chats: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Compatibility {
     const NAME: &'static str = "Compatibility";
@@ -24721,6 +24756,9 @@ pub struct GetCallerResponse {
     /// Names of the methods that the caller may call, such as "SendMessage". Empty before version 10.
     #[prost(string, repeated, tag = "4")]
     pub methods: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The cluster's setting of that name, which the HTTP entry of a worker needs.
+    #[prost(bool, tag = "1200")]
+    pub retries_run_again: bool,
 }
 impl ::prost::Name for GetCallerResponse {
     const NAME: &'static str = "GetCallerResponse";
@@ -26915,6 +26953,10 @@ pub mod manifest_step {
         CannotCreateAgent = 19,
         /// The manifest does not name this agent or schedule, which stays without `prune`.
         NotStated = 20,
+        /// Resumes a stopped change, because of `retry`.
+        ResumeChange = 21,
+        /// Restarts a parked agent, because of `retry`.
+        RestartAgent = 22,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -26944,6 +26986,8 @@ pub mod manifest_step {
                 Self::CannotChangeAgent => "KIND_CANNOT_CHANGE_AGENT",
                 Self::CannotCreateAgent => "KIND_CANNOT_CREATE_AGENT",
                 Self::NotStated => "KIND_NOT_STATED",
+                Self::ResumeChange => "KIND_RESUME_CHANGE",
+                Self::RestartAgent => "KIND_RESTART_AGENT",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -26970,6 +27014,8 @@ pub mod manifest_step {
                 "KIND_CANNOT_CHANGE_AGENT" => Some(Self::CannotChangeAgent),
                 "KIND_CANNOT_CREATE_AGENT" => Some(Self::CannotCreateAgent),
                 "KIND_NOT_STATED" => Some(Self::NotStated),
+                "KIND_RESUME_CHANGE" => Some(Self::ResumeChange),
+                "KIND_RESTART_AGENT" => Some(Self::RestartAgent),
                 _ => None,
             }
         }
@@ -27001,6 +27047,12 @@ pub struct PlanManifestRequest {
     /// As in ApplyManifestRequest.
     #[prost(uint32, optional, tag = "4")]
     pub prune: ::core::option::Option<u32>,
+    /// As in ApplyManifestRequest.
+    #[prost(bool, tag = "5")]
+    pub reset: bool,
+    /// As in ApplyManifestRequest.
+    #[prost(bool, tag = "6")]
+    pub retry: bool,
 }
 impl ::prost::Name for PlanManifestRequest {
     const NAME: &'static str = "PlanManifestRequest";
@@ -27028,6 +27080,13 @@ pub struct PlanManifestResponse {
     /// Number of agents and schedules that the manifest does not name, which `prune` must state.
     #[prost(uint32, tag = "4")]
     pub unstated_count: u32,
+    /// The fleets, agents and schedules with values that the manifest does not state, and that stay
+    /// without `reset`. Each has KIND_NOT_STATED, and names the values in `keys`.
+    #[prost(message, repeated, tag = "5")]
+    pub unstated_values: ::prost::alloc::vec::Vec<ManifestStep>,
+    /// An opaque text for `ApplyManifestRequest.reviewed_plan`.
+    #[prost(string, tag = "6")]
+    pub reviewed_plan: ::prost::alloc::string::String,
 }
 impl ::prost::Name for PlanManifestResponse {
     const NAME: &'static str = "PlanManifestResponse";
@@ -27063,13 +27122,36 @@ pub struct ApplyManifestRequest {
     /// Longest time for all waits together, from 1 second to 7 days. Default: 1 hour.
     #[prost(message, optional, tag = "6")]
     pub timeout: ::core::option::Option<::prost_types::Duration>,
-    /// Time for which a new or changed agent must stay ready, from 1 second to 24 hours. Default: the
+    /// Time for which each agent must have stayed ready, from 1 second to 24 hours. Default: the
     /// cluster's time for changed agents, and 2 seconds for new agents without a probe.
     #[prost(message, optional, tag = "7")]
     pub trial: ::core::option::Option<::prost_types::Duration>,
     /// Most agents of a fleet that a change takes down at the same time. Default: a tenth.
     #[prost(uint32, tag = "8")]
     pub at_once: u32,
+    /// Idempotency key; see CreateAgentRequest. A repeat keeps the place of the first call in the
+    /// order of applies. So it does what is left, but undoes no later apply or purge.
+    #[prost(string, tag = "9")]
+    pub request_id: ::prost::alloc::string::String,
+    /// If true, the keys that a fleet does not state return to their defaults, and agents and
+    /// schedules run unless the manifest stops them. Bounds stay.
+    #[prost(bool, tag = "10")]
+    pub reset: bool,
+    /// If true, resumes the stopped changes with values of the manifest, and restarts parked agents.
+    #[prost(bool, tag = "11")]
+    pub retry: bool,
+    /// The text from PlanManifest. The call then takes no step that this plan lacks, and fails with
+    /// PLAN_OUTDATED if it would need one, or if another manifest was applied since.
+    #[prost(string, tag = "12")]
+    pub reviewed_plan: ::prost::alloc::string::String,
+    /// If true, a fleet that works is pruned even if another fleet fails. Otherwise all fleets must
+    /// work first, because an agent's successor may be in another fleet.
+    #[prost(bool, tag = "13")]
+    pub prune_each_fleet: bool,
+    /// If true, the call succeeds even if fleets fail, so that the caller can read `fleets` and
+    /// `steps`. A manifest that the dry run refuses still fails the call.
+    #[prost(bool, tag = "14")]
+    pub return_failures: bool,
 }
 impl ::prost::Name for ApplyManifestRequest {
     const NAME: &'static str = "ApplyManifestRequest";
@@ -27091,6 +27173,9 @@ pub struct ApplyManifestResponse {
     /// The first 200 warnings and remarks for people.
     #[prost(string, repeated, tag = "2")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The result for each fleet of the manifest.
+    #[prost(message, repeated, tag = "3")]
+    pub fleets: ::prost::alloc::vec::Vec<FleetResult>,
 }
 impl ::prost::Name for ApplyManifestResponse {
     const NAME: &'static str = "ApplyManifestResponse";
@@ -27145,6 +27230,183 @@ impl ::prost::Name for ExportManifestResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ExportManifestResponse".into()
+    }
+}
+/// The result of an apply for one fleet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct FleetResult {
+    /// Resource name of the fleet: "fleets/{fleet}".
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// The verdict.
+    #[prost(enumeration = "fleet_result::Verdict", tag = "2")]
+    pub verdict: i32,
+    /// The stable reason of a failure, such as CHANGE_FAILED or AGENT_FAILED.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// The failure in words.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
+    /// Details of the failure, such as `agent`, `change` and `change_state`.
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Nested message and enum types in `FleetResult`.
+pub mod fleet_result {
+    /// The verdicts.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Verdict {
+        /// Not set.
+        Unspecified = 0,
+        /// The manifest is in force, and the agents that should run serve.
+        Done = 1,
+        /// The cluster has accepted the steps, and the call has not waited.
+        Accepted = 2,
+        /// A step, a change or an agent has failed.
+        Failed = 3,
+        /// The time is over, or the cluster has not answered. Repeat the call.
+        Unfinished = 4,
+        /// Another manifest was applied meanwhile, or the fleet was deleted.
+        Overtaken = 5,
+        /// The fleet works, but was not pruned because another fleet has failed.
+        NotPruned = 6,
+    }
+    impl Verdict {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "VERDICT_UNSPECIFIED",
+                Self::Done => "VERDICT_DONE",
+                Self::Accepted => "VERDICT_ACCEPTED",
+                Self::Failed => "VERDICT_FAILED",
+                Self::Unfinished => "VERDICT_UNFINISHED",
+                Self::Overtaken => "VERDICT_OVERTAKEN",
+                Self::NotPruned => "VERDICT_NOT_PRUNED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
+                "VERDICT_DONE" => Some(Self::Done),
+                "VERDICT_ACCEPTED" => Some(Self::Accepted),
+                "VERDICT_FAILED" => Some(Self::Failed),
+                "VERDICT_UNFINISHED" => Some(Self::Unfinished),
+                "VERDICT_OVERTAKEN" => Some(Self::Overtaken),
+                "VERDICT_NOT_PRUNED" => Some(Self::NotPruned),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for FleetResult {
+    const NAME: &'static str = "FleetResult";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FleetResult".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FleetResult".into()
+    }
+}
+/// Request for ManifestService.ClaimFleets.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ClaimFleetsRequest {
+    /// Resource names of the fleets, which need not exist: "fleets/{fleet}".
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each of `names`, a number above 0 that is equal only for equal manifests of that fleet.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<u64>,
+    /// The `revision` from before the comparison. A fleet that was claimed or written later is not
+    /// claimed. If the field is absent, the call only reads.
+    #[prost(uint64, optional, tag = "3")]
+    pub compared_at: ::core::option::Option<u64>,
+    /// Idempotency key of the whole apply.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ClaimFleetsRequest {
+    const NAME: &'static str = "ClaimFleetsRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ClaimFleetsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ClaimFleetsRequest".into()
+    }
+}
+/// Response of ManifestService.ClaimFleets.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ClaimFleetsResponse {
+    /// The present claims, in the order of `names`.
+    #[prost(message, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<FleetClaim>,
+    /// The revision of these claims.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The revision at which an earlier call has claimed with this `request_id`, if one has.
+    #[prost(uint64, optional, tag = "3")]
+    pub first_revision: ::core::option::Option<u64>,
+    /// Resource names of the other fleets that have been in one manifest with these fleets.
+    #[prost(string, repeated, tag = "4")]
+    pub left_out_fleets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for ClaimFleetsResponse {
+    const NAME: &'static str = "ClaimFleetsResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ClaimFleetsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ClaimFleetsResponse".into()
+    }
+}
+/// The right of one manifest to write a fleet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct FleetClaim {
+    /// True if the manifest with the stated digest has the right.
+    #[prost(bool, tag = "1")]
+    pub held: bool,
+    /// Revision at which the present right began or ended.
+    #[prost(uint64, tag = "2")]
+    pub since_revision: u64,
+    /// Revision of the latest write of an apply.
+    #[prost(uint64, tag = "3")]
+    pub write_revision: u64,
+    /// True if the fleet is suspended.
+    #[prost(bool, tag = "4")]
+    pub suspended: bool,
+}
+impl ::prost::Name for FleetClaim {
+    const NAME: &'static str = "FleetClaim";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.FleetClaim".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.FleetClaim".into()
     }
 }
 /// Generated client implementations.
@@ -27275,8 +27537,9 @@ pub mod manifest_service_client {
         /// Makes fleets, agents and schedules as a manifest states them, and waits until the agents work.
         ///
         /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
-        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. The
-        /// call needs no request id: repeat it, and it does only what is left.
+        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. Repeat
+        /// the call, and it does only what is left. The call fails with APPLY_OVERTAKEN if a later call has
+        /// applied another manifest to one of its fleets.
         pub async fn apply_manifest(
             &mut self,
             request: impl tonic::IntoRequest<super::ApplyManifestRequest>,
@@ -27328,6 +27591,37 @@ pub mod manifest_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Gives a manifest the right to write fleets. Only a tool that makes the steps of an apply itself
+        /// needs this call, as the command line does.
+        ///
+        /// Read the claims without `compared_at`, compare, and call again with the returned `revision`.
+        /// Then send each write with the new `revision` in the metadata `fleet-planned-at`. A write fails
+        /// with APPLY_OVERTAKEN once another manifest has claimed its fleet, or the fleet was deleted.
+        pub async fn claim_fleets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClaimFleetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClaimFleetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ManifestService/ClaimFleets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ManifestService", "ClaimFleets"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
     }
 }
 /// Generated server implementations.
@@ -27357,8 +27651,9 @@ pub mod manifest_service_server {
         /// Makes fleets, agents and schedules as a manifest states them, and waits until the agents work.
         ///
         /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
-        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. The
-        /// call needs no request id: repeat it, and it does only what is left.
+        /// of WaitService. If the call ends early, begun changes go on and later steps are left out. Repeat
+        /// the call, and it does only what is left. The call fails with APPLY_OVERTAKEN if a later call has
+        /// applied another manifest to one of its fleets.
         async fn apply_manifest(
             &self,
             request: tonic::Request<super::ApplyManifestRequest>,
@@ -27372,6 +27667,19 @@ pub mod manifest_service_server {
             request: tonic::Request<super::ExportManifestRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ExportManifestResponse>,
+            tonic::Status,
+        >;
+        /// Gives a manifest the right to write fleets. Only a tool that makes the steps of an apply itself
+        /// needs this call, as the command line does.
+        ///
+        /// Read the claims without `compared_at`, compare, and call again with the returned `revision`.
+        /// Then send each write with the new `revision` in the metadata `fleet-planned-at`. A write fails
+        /// with APPLY_OVERTAKEN once another manifest has claimed its fleet, or the fleet was deleted.
+        async fn claim_fleets(
+            &self,
+            request: tonic::Request<super::ClaimFleetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClaimFleetsResponse>,
             tonic::Status,
         >;
     }
@@ -27578,6 +27886,51 @@ pub mod manifest_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportManifestSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ManifestService/ClaimFleets" => {
+                    #[allow(non_camel_case_types)]
+                    struct ClaimFleetsSvc<T: ManifestService>(pub Arc<T>);
+                    impl<
+                        T: ManifestService,
+                    > tonic::server::UnaryService<super::ClaimFleetsRequest>
+                    for ClaimFleetsSvc<T> {
+                        type Response = super::ClaimFleetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ClaimFleetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ManifestService>::claim_fleets(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ClaimFleetsSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -29908,7 +30261,7 @@ pub struct WaitForAgentsRequest {
     #[prost(message, optional, tag = "6")]
     pub trial_without_probe: ::core::option::Option<::prost_types::Duration>,
     /// Those of `names` that the caller has not just created or started. Such an agent needs no trial
-    /// if it was placed long ago and still has its first process.
+    /// if its present process has served for longer than the trial.
     #[prost(string, repeated, tag = "7")]
     pub earlier_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Names of channels that must be connected as well, at most 32.
@@ -29928,6 +30281,10 @@ pub struct WaitForAgentsRequest {
     /// answered a short paid call, and all its channels are connected.
     #[prost(bool, tag = "11")]
     pub ignore_logins: bool,
+    /// If true, the call fails for a ready agent whose condition says that it does not serve. Only a
+    /// channel that awaits its link fails no agent without `bot`.
+    #[prost(bool, tag = "12")]
+    pub must_serve: bool,
 }
 /// Nested message and enum types in `WaitForAgentsRequest`.
 pub mod wait_for_agents_request {
@@ -31317,6 +31674,8 @@ crate::codec::messages_of_calls!(
     CancelTasksResponse,
     CheckJoinRequest,
     CheckJoinResponse,
+    ClaimFleetsRequest,
+    ClaimFleetsResponse,
     ClearBackupTargetRequest,
     ClearBackupTargetResponse,
     ConfirmBackupRequest,

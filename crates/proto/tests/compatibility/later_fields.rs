@@ -9,7 +9,7 @@ use std::{
 
 use fleet_proto::{
     DESCRIPTORS,
-    later_fields::{API_VERSION, keep, version_of_request},
+    later_fields::{API_VERSION, FLEET_OUTPUT, keep, version_of_request},
     v1,
 };
 use prost::Name;
@@ -21,9 +21,15 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 5] = [
+const HARMLESS: [&str; 10] = [
     // The server keeps the value if the field is absent.
     "fleet.v1.BackupCredentials.s3_ca",
+    // An absent setting keeps its value.
+    "fleet.v1.Compatibility.refusals_skip_fallbacks",
+    "fleet.v1.Compatibility.retries_run_again",
+    "fleet.v1.Compatibility.trials_ignore_chats",
+    "fleet.v1.Compatibility.updates_clear_fields",
+    "fleet.v1.Compatibility.webhooks_pass_errors",
     "fleet.v1.MovePolicy.heal",
     "fleet.v1.MovePolicy.retry_parked",
     // Options of the call, which no secret stores.
@@ -80,13 +86,17 @@ fn the_table_has_the_fields_of_each_release() {
 fn assert_survives<M: Name + Default + PartialEq + Debug>() {
     let name: String = M::full_name();
     let present: MessageDescriptor = pool(DESCRIPTORS).get_message_by_name(&name).expect(&name);
-    let stored: M = filled(&present, 0).transcode_to().expect(&name);
+    let mut whole = filled(&present, 0);
+    for output in FLEET_OUTPUT.into_iter().chain(["warnings", "attempts_stated"]) {
+        whole.clear_field_by_name(output);
+    }
+    let stored: M = whole.transcode_to().expect(&name);
     for (version, release) in releases() {
         let Some(known) = release.get_message_by_name(&name) else { continue };
         let read = DynamicMessage::decode(known, stored.encode_to_vec().as_slice()).expect(&name);
         let mut sent: M = without_unknown_fields(read).transcode_to().expect(&name);
-        assert_eq!(version_of_request(&sent, 0), version, "{name}");
-        keep(&stored, &mut sent, version);
+        assert!(version_of_request(&sent, 0) <= version, "{name}");
+        keep("", &stored, &mut sent, version);
         assert_eq!(sent, stored, "a client of version {version} erases a field of {name}");
     }
 }

@@ -9,6 +9,8 @@ use fleet_types::{Epoch, NodeId};
 
 pub fn record() -> Record {
     Record::Tenancy(Tenancy {
+        claim: Default::default(),
+        absent_nodes: Default::default(),
         fleet: super::agent().fleet,
         is_bounded: true,
         keys: ["openai".parse().unwrap()].into(),
@@ -24,6 +26,7 @@ pub fn record() -> Record {
 pub fn operations() -> Vec<Op> {
     let network = Network::Internet;
     let bounds = Bounds {
+        shares: 0,
         agents: 1,
         memory_bytes: 2,
         cpu_millis: 3,

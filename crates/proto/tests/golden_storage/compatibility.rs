@@ -9,7 +9,8 @@ use super::{records, tasks};
 pub fn changed_record() -> Option<Record> {
     records().into_iter().find_map(|record| {
         let Record::Cluster(cluster) = record else { return None };
-        let compatibility = Compatibility { results_as_text: false, ..Compatibility::ALL };
+        let compatibility =
+            Compatibility { results_as_text: false, ..Compatibility::THIRD_RELEASE };
         Some(Record::Cluster(Cluster { compatibility, ..cluster }))
     })
 }
@@ -20,6 +21,7 @@ pub fn operations() -> Vec<Op> {
         results_as_text: Some(false),
         swap_beside_limit: None,
         cautious_updates: Some(true),
+        ..Default::default()
     };
     let submit = tasks::operations().into_iter().find_map(|operation| {
         let Op::SubmitTasks(mut submit) = operation else { return None };

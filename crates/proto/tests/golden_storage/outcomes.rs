@@ -2,10 +2,10 @@
 
 use fleet_core::{
     Cause, EvictAgents, HomePlan, MovePolicy, Operation as Op, PlaceAgents, Record, SetMovePolicy,
-    commands::{NoteWrites, SetBans, WritesNote},
-    model::{AgentKind, Ban, Writes},
+    commands::{ClaimFleets, NoteWrites, SetBans, SetCompatibility, WantedClaim, WritesNote},
+    model::{AgentKind, Ban, Bounds, Claim, Tenancy, Writes},
 };
-use fleet_types::{Generation, NodeId, Timestamp};
+use fleet_types::{Epoch, Generation, NodeId, Revision, Timestamp};
 
 use super::agent;
 
@@ -23,15 +23,24 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         loss: Some((NodeId(5), Timestamp(8))),
         accepted: Generation(3),
     };
-    super::records().into_iter().filter_map(move |mut record| {
+    let tenancy = Tenancy {
+        claim: Claim { digest: 7, since: Revision(8), written: Revision(9), group: 6 },
+        absent_nodes: [(NodeId(5), Epoch(2))].into(),
+        ..Tenancy::new(agent().fleet)
+    };
+    let changed = super::records().into_iter().filter_map(move |mut record| {
         match &mut record {
             Record::Node(node) => node.health.bans = bans(),
             Record::Cluster(cluster) => cluster.moves.retries_parked = true,
             Record::Agent(agent) => agent.writes = Some(writes.into()),
+            Record::Fleet(fleet) => {
+                fleet.models.bounds = Some(Bounds { shares: 2, ..Bounds::default() })
+            }
             _ => return None,
         }
         Some(record)
-    })
+    });
+    changed.chain([Record::Tenancy(tenancy)])
 }
 
 pub fn operations() -> Vec<Op> {
@@ -47,5 +56,16 @@ pub fn operations() -> Vec<Op> {
         }),
         Op::EvictAgents(EvictAgents { agents: Vec::new(), cause: Cause::Failure }),
         Op::PlaceAgents(PlaceAgents { moves: vec![(agent(), NodeId(6))], homes }),
+        Op::ClaimFleets(ClaimFleets {
+            claims: vec![WantedClaim { fleet: agent().fleet, digest: 7, compared_at: Revision(9) }],
+        }),
+        Op::SetCompatibility(SetCompatibility {
+            updates_clear_fields: Some(true),
+            webhooks_pass_errors: Some(false),
+            retries_run_again: Some(true),
+            refusals_skip_fallbacks: Some(false),
+            trials_ignore_chats: Some(true),
+            ..Default::default()
+        }),
     ]
 }

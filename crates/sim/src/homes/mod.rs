@@ -149,6 +149,7 @@ impl World {
             operation,
             audit: None,
             by_admin: false,
+            planned_at: None,
         };
         if apply(&mut self.state, self.entries, &command).is_err() {
             return;

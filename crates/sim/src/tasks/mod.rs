@@ -116,8 +116,14 @@ impl World {
     /// Returns the refusal of the state.
     pub fn propose(&mut self, operation: Operation) -> Result<(), Rejection> {
         self.entries += 1;
-        let command: Command =
-            Command { at: self.now, request: None, operation, audit: None, by_admin: true };
+        let command: Command = Command {
+            at: self.now,
+            request: None,
+            operation,
+            audit: None,
+            by_admin: true,
+            planned_at: None,
+        };
         apply(&mut self.state, self.entries, &command).map(drop)
     }
 

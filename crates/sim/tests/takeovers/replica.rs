@@ -24,7 +24,14 @@ pub struct Replica {
 }
 
 pub fn apply(rules: u32, state: &mut State, index: u64, operation: Operation) {
-    let command = Command { at: START, request: None, operation, audit: None, by_admin: false };
+    let command = Command {
+        at: START,
+        request: None,
+        operation,
+        audit: None,
+        by_admin: false,
+        planned_at: None,
+    };
     apply_by(rules, state, index, &command).unwrap();
 }
 

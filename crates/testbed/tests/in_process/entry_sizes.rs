@@ -74,7 +74,14 @@ impl Log {
 
     fn apply(&mut self, operation: Operation, key: Option<usize>) -> Result<(), Rejection> {
         let request = key.map(|it| Request { id: it.to_string().parse().unwrap(), fingerprint: 1 });
-        let command = Command { at: self.now, request, operation, audit: None, by_admin: true };
+        let command = Command {
+            at: self.now,
+            request,
+            operation,
+            audit: None,
+            by_admin: true,
+            planned_at: None,
+        };
         apply_by(self.rules, &mut self.state, self.index, &command).map(drop)
     }
 

@@ -86,7 +86,10 @@ fn the_cluster_becomes_as_the_manifest_says_and_a_repeat_changes_nothing() {
         assert_eq!(user.apply(MANIFEST).await.unwrap(), created);
         assert_eq!(bed.get_agent("f/web-2").await.state(), State::Ready);
         assert_eq!(user.apply(MANIFEST).await.unwrap(), "");
-        assert_eq!(audit(bed).await, ["certificate CreateFleetsAndAgents"]);
+        assert_eq!(
+            audit(bed).await,
+            ["certificate CreateFleetsAndAgents", "certificate ClaimFleets"]
+        );
 
         let changed = MANIFEST.replace("-1", "-2, open_ports: [0]").replace("t: 2", "t: 3");
         assert_eq!(user.apply(&changed).await.unwrap(), "CreateAgent f/web-3, UpdateAgent f/a");
@@ -172,7 +175,7 @@ fn a_manifest_has_the_rights_and_the_bounds_of_its_caller() {
         }
         assert!(user.apply(MANIFEST).await.unwrap().starts_with("CreateAgent f/a"));
         let own: Vec<_> = audit(bed).await.into_iter().filter(|it| it.starts_with("ci ")).collect();
-        assert_eq!(own, ["ci CreateFleetsAndAgents"]);
+        assert_eq!(own, ["ci CreateFleetsAndAgents", "ci ClaimFleets"]);
         let exported = user.export(false).await;
         assert!(exported.contains("web-2") && !exported.contains("other"), "{exported}");
     });

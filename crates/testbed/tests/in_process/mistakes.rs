@@ -88,7 +88,7 @@ fn a_mistyped_key_is_named_at_once() {
             assert_eq!(stored.breaks_bots, bot == BOT);
             wait_for(bed, "f/a", Reason::ModelFailing).await;
             assert_has(&bed.problem("ROUTE_BROKEN").await.unwrap().message, "refuses the key");
-            assert_eq!(apply(bed, &manifest(&provider, "m", bot)).await.is_err(), bot == BOT);
+            apply(bed, &manifest(&provider, "m", bot)).await.unwrap_err();
 
             assert_eq!(set_key(bed, "right").await.route_trials["main"].state(), Trial::Answered);
             wait_for(bed, "f/a", Reason::Serving).await;
@@ -181,7 +181,7 @@ fn a_bot_is_done_only_with_connected_channels() {
         set_key(bed, "right").await;
         bed.amend_reports("f/a", |it| report_channel(it, "telegram", State::Failing));
         let plain = manifest(&provider, "m", "");
-        apply(bed, &plain).await.unwrap();
+        apply(bed, &plain).await.unwrap_err();
         let notes = plan(bed, &plain).await.unwrap().notes.concat();
         assert_has(&notes, "f/a does not serve now: channel telegram is failing");
         assert!(provider.requests().is_empty());

@@ -21,6 +21,41 @@ fn update(fleet: Fleet, paths: &[&str]) -> v1::UpdateFleetRequest {
     v1::UpdateFleetRequest { fleet: Some(fleet), update_mask, ..Default::default() }
 }
 
+pub async fn choose(bed: &Testbed, settings: v1::Compatibility) {
+    let set = v1::SetCompatibilityRequest { compatibility: Some(settings), ..Default::default() };
+    ClusterServiceClient::new(bed.admin()).set_compatibility(set).await.unwrap();
+}
+
+async fn choose_fifth_release(bed: &Testbed) {
+    choose(bed, v1::Compatibility { updates_clear_fields: Some(false), ..Default::default() })
+        .await;
+}
+
+#[test]
+fn a_kept_key_goes_to_no_new_address() {
+    run(async |bed| {
+        choose_fifth_release(bed).await;
+        let mut fleet = Fleet { name: String::new(), ..early_fleet() };
+        fleet.models.get_mut("main").unwrap().secret_headers =
+            [("x-key".into(), "key".into())].into();
+        bed.create_fleet_with("f", fleet).await;
+        for (url, kept) in [
+            ("http://provider.invalid", vec!["fleet.models.main.secret_headers"]),
+            ("http://other.invalid", vec![]),
+        ] {
+            let mut fleet = early_fleet();
+            fleet.models.get_mut("main").unwrap().url = url.into();
+            let answer = ChangeServiceClient::new(bed.admin())
+                .update_fleet(update(fleet, &["models"]))
+                .await
+                .unwrap()
+                .into_inner();
+            assert_eq!(answer.kept_fields, kept);
+            assert_eq!(answer.fleet.unwrap().models["main"].secret_headers.len(), kept.len());
+        }
+    });
+}
+
 /// Sets a budget and a list of models, and returns whether each survives the request.
 async fn survivors(bed: &Testbed, budget: u64, request: v1::UpdateFleetRequest) -> [bool; 2] {
     let mut fleet = Fleet { tokens_per_month: budget, ..early_fleet() };
@@ -34,6 +69,7 @@ async fn survivors(bed: &Testbed, budget: u64, request: v1::UpdateFleetRequest) 
 #[test]
 fn a_client_clears_only_the_fields_of_a_fleet_that_it_knows() {
     run(async |bed| {
+        choose_fifth_release(bed).await;
         bed.create_fleet("f").await;
         let early = |paths: &[&str]| update(early_fleet(), paths);
         let stating = |api_version| v1::UpdateFleetRequest { api_version, ..early(&[]) };
@@ -60,9 +96,7 @@ fn a_client_clears_only_the_fields_of_a_fleet_that_it_knows() {
         // Without a budget to send back, the command lines of both releases look alike.
         assert_eq!(survivors(bed, 0, typed(&["models"])).await, [true, false]);
         let cautious = v1::Compatibility { cautious_updates: Some(true), ..Default::default() };
-        let set =
-            v1::SetCompatibilityRequest { compatibility: Some(cautious), ..Default::default() };
-        ClusterServiceClient::new(bed.admin()).set_compatibility(set).await.unwrap();
+        choose(bed, cautious).await;
         assert_eq!(survivors(bed, 0, typed(&["models"])).await, [true, true]);
     });
 }
@@ -70,6 +104,7 @@ fn a_client_clears_only_the_fields_of_a_fleet_that_it_knows() {
 #[test]
 fn agents_and_schedules_keep_later_fields() {
     run(async |bed| {
+        choose_fifth_release(bed).await;
         bed.create_fleet_with("f", Fleet { name: String::new(), ..early_fleet() }).await;
         let create = agent_request("f/a", |spec| spec.tokens_per_month = 50);
         bed.agents().create_agent(create).await.unwrap();

@@ -137,7 +137,7 @@ async fn not_recovered(client: &Client, change: &Change) -> String {
 }
 
 /// Waits for one change, and prints the progress.
-async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<()> {
+pub async fn one(client: &Client, followed: &Followed, timeout: Duration) -> Result<()> {
     let mut said = String::new();
     let mut told = Instant::now();
     let note = |response: &WatchWaitResponse| {

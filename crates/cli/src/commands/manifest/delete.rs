@@ -64,7 +64,7 @@ fn check_count(what: &str, live: usize, expected: usize) -> Result<(), Refused> 
 async fn delete_agents(client: &Client, agents: &[Agent], timeout: u64) -> Result<()> {
     let names: Vec<String> = agents.iter().map(|agent| agent.name.clone()).collect();
     prune::delete_agents(client, &names).await?;
-    wait_gone(&Printing { client, timeout, first_trial: None }, &names).await
+    wait_gone(&Printing::new(client, timeout, None), &names).await
 }
 
 /// Deletes a fleet that has no agents any more.

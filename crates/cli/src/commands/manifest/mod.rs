@@ -24,13 +24,13 @@ use clap::Parser;
 use fleet_client::Client;
 use fleet_manifest::{
     Session,
-    format::{self, Limits, Stated},
-    plan::{Options, Rehearsal, rehearse_all},
+    format::{self, Contents, Limits, Stated},
+    plan::Options,
 };
 use fleet_text::Text;
 use fleet_types::limits::MANIFEST_BYTES_MAX;
 
-use crate::{commands::task::explain_older, output::note};
+use crate::output::note;
 
 /// The manifests that a command names.
 #[derive(Parser)]
@@ -64,10 +64,16 @@ pub struct Manifest {
     /// Delete the agents of these fleets that the file does not name, if their number is this one
     ///
     /// Another number is refused. `apply` deletes them last, and only if all changes have succeeded
-    /// and the other agents of their fleets are ready, also with --no-wait. The HOME directories
+    /// and the agents of all fleets serve, also with --no-wait. The HOME directories
     /// stay on disk. If a fleet has the key `schedules`, its other schedules count and go, too.
     #[arg(long, value_name = "COUNT")]
     pub prune: Option<usize>,
+    /// Remove the values of fleets that the file does not state, and start what it does not stop
+    #[arg(long)]
+    pub reset: bool,
+    /// Resume the stopped changes with values of the file, and restart its parked agents
+    #[arg(long)]
+    pub retry: bool,
 }
 
 /// Endings of manifests in a directory. Other files are ignored.
@@ -119,16 +125,21 @@ fn session(client: &Client) -> Session<'_> {
 }
 
 impl Manifest {
-    /// Reads the manifests with their files, and asks the cluster for a dry run.
-    async fn rehearse(&self, session: &Session<'_>) -> Result<Rehearsal> {
+    /// Reads the manifests with their files.
+    fn read(&self) -> Result<(Vec<Contents>, Options)> {
         let paths = expand(self.manifests.paths())?;
         let mut fleets = Vec::new();
         for stated in load(&paths)? {
             let directory = paths[stated.source].parent().unwrap_or(Path::new(""));
             fleets.push(stated.with_files(&mut disk::Directory(directory))?);
         }
-        let options = Options { allow_overcommit: self.allow_overcommit, prune: self.prune };
-        Box::pin(rehearse_all(session, fleets, options)).await.map_err(explain_older)
+        let options = Options {
+            allow_overcommit: self.allow_overcommit,
+            prune: self.prune,
+            reset: self.reset,
+            retry: self.retry,
+        };
+        Ok((fleets, options))
     }
 }
 

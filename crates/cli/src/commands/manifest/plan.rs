@@ -1,12 +1,17 @@
 //! The command `plan`: shows what `apply` would change.
 
-use std::process::ExitCode;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
+use clap::Parser;
 use fleet_client::Client;
 use fleet_manifest::{
     Session,
-    plan::{Line, lines},
+    plan::{self, Line, Plan, ReviewedPlan},
     words::effect::{cost, keys},
 };
 use serde_json::{Value, json};
@@ -15,11 +20,28 @@ use super::{Manifest, session};
 use crate::{
     args::Global,
     client::client,
+    commands::task::explain_older,
     exit,
     output::{columns, print_json},
 };
 
-fn as_json(line: &Line) -> Value {
+/// Arguments of `plan`.
+#[derive(Parser)]
+pub struct Planning {
+    /// The manifests.
+    #[command(flatten)]
+    pub manifest: Manifest,
+    /// Write a file with which `apply --plan` takes no other steps than these
+    #[arg(long, value_name = "FILE")]
+    pub save: Option<PathBuf>,
+}
+
+async fn make(session: &Session<'_>, manifest: &Manifest) -> Result<Plan> {
+    let (fleets, options) = manifest.read()?;
+    plan::plan(session, &fleets, options).await.map_err(explain_older)
+}
+
+pub(super) fn as_json(line: &Line) -> Value {
     let mut shown = json!({"change": line.what(), "name": line.name, "detail": line.detail});
     if let Some(agent) = &line.agent {
         let spec = agent.spec.clone().unwrap_or_default();
@@ -55,15 +77,31 @@ pub(super) fn show(global: &Global, lines: &[Line]) -> Result<()> {
 /// Returns the plan, and prints no warnings.
 pub async fn quiet_plan(client: &Client, manifest: &Manifest) -> Result<Vec<Line>> {
     let session = Session::new(client, &|_| {}, &|_| {});
-    lines(&session, manifest.rehearse(&session).await?).await
+    Ok(make(&session, manifest).await?.lines)
+}
+
+fn write(path: &Path, plan: &ReviewedPlan) -> Result<()> {
+    // `plan --save *.yaml` must not overwrite the first manifest.
+    let is_plan = || {
+        fs::read_to_string(path).is_ok_and(|it| it.is_empty() || it.parse::<ReviewedPlan>().is_ok())
+    };
+    ensure!(
+        !path.is_file() || is_plan(),
+        "--save: {} exists, and is no plan: name another file",
+        path.display()
+    );
+    fs::write(path, plan.to_string()).with_context(|| format!("writing {}", path.display()))
 }
 
 /// Carries out `plan`.
-pub async fn plan(global: &Global, manifest: Manifest) -> Result<ExitCode> {
+pub async fn plan(global: &Global, Planning { manifest, save }: Planning) -> Result<ExitCode> {
     let planned = async {
         let client = client(global)?;
         let session = session(&client);
-        let lines = lines(&session, manifest.rehearse(&session).await?).await?;
+        let Plan { lines, reviewed, .. } = make(&session, &manifest).await?;
+        if let Some(path) = save {
+            write(&path, &reviewed)?;
+        }
         show(global, &lines)?;
         Ok(ExitCode::from(u8::from(lines.iter().any(Line::is_change))))
     };

@@ -1,21 +1,29 @@
 //! Prints the progress of the waits of `apply` and `delete`, and turns verdicts into exit codes.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
-use anyhow::Result;
 use fleet_client::{Client, wait};
-use fleet_manifest::apply::{Begun, Waits};
+use fleet_manifest::{
+    Refusal,
+    apply::{Begun, CHANGE_FAILED, Waits},
+};
 use fleet_proto::v1::{
     WaitForAgentsRequest, WatchWaitResponse, wait_for_agents_request::Goal,
     watch_wait_request::Wait, watch_wait_response::Verdict,
 };
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tonic::Code;
 
 use crate::{
     commands::{
         agent::ready::failure,
-        change::follow::{Follow, Followed, goes_on, until_done},
+        change::follow::{self, Followed, goes_on},
     },
-    exit::{Refused, TimedOut},
+    exit::{INTERRUPTED, NOT_FOUND, REFUSED, Refused, code_of, describe},
     output::number_of,
 };
 
@@ -26,11 +34,15 @@ const DELETE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The waits of a command.
 pub struct Printing<'a> {
-    pub client: &'a Client,
+    client: &'a Client,
     /// Longest time for one wait, in seconds.
-    pub timeout: u64,
+    timeout: u64,
     /// Trial of an agent without a probe; none for the default.
-    pub first_trial: Option<prost_types::Duration>,
+    first_trial: Option<prost_types::Duration>,
+    /// Time of the latest message about agents. The waits of all fleets share the pauses.
+    told: Mutex<Instant>,
+    /// The changes that the command follows now.
+    changes: watch::Sender<Vec<Followed>>,
 }
 
 fn followed(changes: &[Begun]) -> Vec<Followed> {
@@ -38,16 +50,64 @@ fn followed(changes: &[Begun]) -> Vec<Followed> {
 }
 
 impl Waits for Printing<'_> {
-    async fn changes(&self, changes: &[Begun]) -> Result<()> {
-        let follow = Follow { no_wait: false, timeout: self.timeout };
-        until_done(self.client, &followed(changes), follow).await
+    fn change(&self, change: Begun) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let change = Followed::new(&change.fleet, change.number);
+            self.changes.send_modify(|all| all.push(change.clone()));
+            let ended = follow::one(self.client, &change, Duration::from_secs(self.timeout)).await;
+            self.changes.send_modify(|all| all.retain(|it| it.fleet != change.fleet));
+            ended.map_err(|error| {
+                let (code, reason) = match code_of(&error) {
+                    1 => (Code::FailedPrecondition, CHANGE_FAILED),
+                    7 => (Code::DeadlineExceeded, "WAIT_TIMED_OUT"),
+                    NOT_FOUND => (Code::NotFound, "MANIFEST_STEP_FAILED"),
+                    REFUSED => (Code::FailedPrecondition, "MANIFEST_STEP_FAILED"),
+                    _ => (Code::Unavailable, "MANIFEST_STEP_FAILED"),
+                };
+                Refusal::new(code, reason, describe(&error))
+            })
+        })
     }
 
     fn leave(&self, changes: &[Begun]) {
         eprintln!("{}", goes_on(&followed(changes)));
     }
 
-    async fn agents(&self, mut request: WaitForAgentsRequest) -> Result<()> {
+    fn agents(&self, request: WaitForAgentsRequest) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(self.await_agents(request))
+    }
+}
+
+impl<'a> Printing<'a> {
+    pub fn new(
+        client: &'a Client,
+        timeout: u64,
+        first_trial: Option<prost_types::Duration>,
+    ) -> Self {
+        Self {
+            client,
+            timeout,
+            first_trial,
+            told: Instant::now().into(),
+            changes: watch::Sender::default(),
+        }
+    }
+
+    /// Returns the error for Ctrl+C. Until the first change, the signal simply ends the process.
+    pub async fn interrupted(&self) -> anyhow::Error {
+        // The wait fails only without a sender.
+        let _ = self.changes.subscribe().changed().await;
+        if let Err(error) = tokio::signal::ctrl_c().await {
+            return error.into();
+        }
+        let text = match self.changes.borrow().as_slice() {
+            [] => "interrupted; apply again, which does only what is left".into(),
+            changes => format!("interrupted; {}", goes_on(changes)),
+        };
+        Refused { text, exit: INTERRUPTED }.into()
+    }
+
+    async fn await_agents(&self, mut request: WaitForAgentsRequest) -> Result<(), Refusal> {
         request.timeout = wait::duration(self.timeout);
         request.trial_without_probe = self.first_trial;
         let deletes = request.goal() == Goal::Deleted;
@@ -61,11 +121,12 @@ impl Waits for Printing<'_> {
                 format!("not ready after {waited} s: {}", wait::waiting_agents(now))
             }
         };
-        let mut told = begin;
+
         let tell = |now: &WatchWaitResponse| {
-            if now.verdict() == Verdict::Waiting && told.elapsed() >= pause {
+            let mut told = self.told.lock().expect("no holder panics");
+            if now.verdict() == Verdict::Waiting && begin.max(*told).elapsed() >= pause {
                 eprintln!("{}", in_words(now));
-                told = Instant::now();
+                *told = Instant::now();
             }
         };
         let last = wait::follow(self.client, Wait::Agents(request), tell).await?;
@@ -78,8 +139,8 @@ impl Waits for Printing<'_> {
                 last.waiting_count, self.timeout
             ),
             Verdict::TimedOut => format!("{}; the cluster goes on trying", in_words(&last)),
-            _ => return Err(Refused { text: failure(self.client, &last).await, exit: 1 }.into()),
+            _ => failure(self.client, &last).await,
         };
-        Err(TimedOut(text).into())
+        wait::into_result(last).map(drop).map_err(|status| Refusal { text, ..status.into() })
     }
 }

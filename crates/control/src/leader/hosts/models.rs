@@ -124,7 +124,12 @@ impl Exchange<'_> {
             let fleet = state.fleets().get(name).filter(|it| !it.models.routes.is_empty())?;
             Some((name.to_string(), self.fleet_routes(state, fleet, &agents, day)))
         });
-        SetRoutesRequest { addressee: Some(self.addressee), fleets: fleets.collect(), day: day.0 }
+        SetRoutesRequest {
+            addressee: Some(self.addressee),
+            fleets: fleets.collect(),
+            day: day.0,
+            refusals_skip_fallbacks: state.compatibility().refusals_skip_fallbacks,
+        }
     }
 
     async fn read_counters(&mut self) -> Result<(), Status> {

@@ -71,7 +71,10 @@ impl<H: Hosts> Batch<'_, H> {
             return Turn::Untried;
         }
         let report = self.hosts.report(agent);
-        let is_up = matches!(report, Report::Ready | Report::Taken);
+        let is_up = matches!(
+            report,
+            Report::Ready | Report::Taken | Report::Failing { is_finding: false, .. }
+        );
         if !change.is_secret {
             // Agents that are down anyway come first, because the edit may be their cure.
             return match (has_node(self.state, agent), is_up) {
@@ -85,7 +88,11 @@ impl<H: Hosts> Batch<'_, H> {
         match report {
             _ if !has_node(self.state, agent) => Turn::Untried,
             Report::Parked(_) => Turn::Untried,
-            Report::NotReady(_) if has_first || has_ended => Turn::Untried,
+            Report::NotReady(_) | Report::Failing { is_finding: true, .. }
+                if has_first || has_ended =>
+            {
+                Turn::Untried
+            }
             _ if is_up && self.draft.trials(agent).is_empty() => Turn::First,
             _ if is_up => Turn::Later,
             _ => Turn::Last,

@@ -67,6 +67,13 @@ pub enum Report {
     Parked(String),
     /// The agent or its host refuses the definition, for this reason.
     Refused(String),
+    /// The agent is ready, and fails messages that its previous version would have answered.
+    Failing {
+        /// The failures in words.
+        why: String,
+        /// True if the failures are many enough to be in the agent's condition.
+        is_finding: bool,
+    },
     /// The agent is ready.
     Ready,
     /// The agent is ready, and has confirmed the settings that it got while it ran.

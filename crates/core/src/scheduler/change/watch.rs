@@ -19,19 +19,28 @@ impl Report {
     /// `message` is the host's. A runner is ready whatever its program does, so only outcomes
     /// show a bad definition there. Models, budgets and unanswered messages do not count, because
     /// an outage must fail no change. The host checks the channels that a change must keep up.
-    pub fn of(condition: &Condition, message: &str, has_runner: bool) -> Self {
+    /// `are_failures_new` is none if the host makes no comparison with the previous version.
+    pub fn of(
+        condition: &Condition,
+        message: &str,
+        has_runner: bool,
+        are_failures_new: Option<bool>,
+    ) -> Self {
         let words = |otherwise: &str| if message.is_empty() { otherwise } else { message }.into();
         let outcome = |reasons| condition.find(reasons).filter(|_| has_runner);
-        let broken = outcome(&[Reason::TasksFailing]).or(outcome(&[Reason::ProgramFailing]));
-        // Callers may have caused such failures, so the change only waits for a reply.
-        let doubt = outcome(&[Reason::MessagesFailing]);
+        let new = |reasons| outcome(reasons).filter(|_| are_failures_new != Some(false));
+        let broken = outcome(&[Reason::TasksFailing]).or(new(&[Reason::ProgramFailing]));
         let silence = condition.find(&[Reason::NodeSilent, Reason::Unresponsive]);
         if let Some(finding) = broken {
             Self::Parked(finding.message.clone())
         } else if condition.has(Reason::Parked) {
             Self::Parked(words("it is parked"))
-        } else if let Some(finding) = silence.or(doubt) {
+        } else if let Some(finding) = silence {
             Self::NotReady(finding.message.clone())
+        } else if let Some(finding) = new(&[Reason::MessagesFailing]) {
+            Self::Failing { why: finding.message.clone(), is_finding: true }
+        } else if condition.is_ready() && has_runner && are_failures_new == Some(true) {
+            Self::Failing { why: "its latest message has failed".into(), is_finding: false }
         } else if condition.is_ready() {
             Self::Ready
         } else if condition.has(Reason::Stopping) || condition.has(Reason::Moving) {
@@ -66,6 +75,9 @@ struct Trial {
     earlier_exit: Option<Timestamp>,
     /// Time since which the agent is ready, in milliseconds on the leader's steady clock.
     ready_ms: Option<u64>,
+    /// Time since which its messages fail, on the same clock.
+    failing_ms: Option<u64>,
+    has_passed: bool,
 }
 
 /// Progress of a running change.
@@ -131,7 +143,13 @@ impl Watch {
         }
         let tried = agent.edits.as_ref().map_or(agent.rolled, |edits| edits.tried);
         let exit = hosts.last_exit(agent);
-        let first = || Trial { tried, earlier_exit: exit.as_ref().map(|it| it.at), ready_ms: None };
+        let first = || Trial {
+            tried,
+            earlier_exit: exit.as_ref().map(|it| it.at),
+            ready_ms: None,
+            failing_ms: None,
+            has_passed: false,
+        };
         let trial = self.trials.entry(agent.id.agent.clone()).or_insert_with(first);
         if trial.tried != tried {
             *trial = first();
@@ -141,12 +159,23 @@ impl Watch {
             definition => definition >= tried,
         });
         let ready_ms = trial.ready_ms.take().unwrap_or(times.steady_ms);
+        let failing_ms = trial.failing_ms.take().unwrap_or(times.steady_ms);
+        // One bad request must neither undo a passed trial nor keep a new key from an agent.
+        let needs_finding = change.is_secret || trial.has_passed;
         let has_taken = match (report, exit) {
             (Report::Parked(why), _) => return Health::Failed(why),
             (_, Some(exit)) => return Health::Failed(exit.why),
             (Report::Refused(why), _) => return Health::Refused(why),
             (Report::NotReady(why) | Report::Unknown(why), _) => return Health::Starting(why),
-            (Report::Ready, _) => false,
+            (Report::Failing { why, is_finding }, _) if is_finding || !needs_finding => {
+                trial.failing_ms = Some(failing_ms);
+                trial.ready_ms = Some(ready_ms);
+                // Callers may have caused the failures, so the agent gets some time for a reply.
+                let is_over = times.steady_ms - failing_ms >= 2 * times.trial_ms;
+                let why = why + ", which is new with this change";
+                return if is_over { Health::Failed(why) } else { Health::Starting(why) };
+            }
+            (Report::Ready | Report::Failing { .. }, _) => false,
             (Report::Taken, _) => true,
         };
         trial.ready_ms = Some(ready_ms);
@@ -154,6 +183,7 @@ impl Watch {
         // asks for a time.
         let has_proof = has_taken && change.trial_ms == 0;
         let is_well = has_proof || times.steady_ms - ready_ms >= times.trial_of(change);
+        trial.has_passed |= is_well;
         if is_well { Health::Well } else { Health::Proving }
     }
 

@@ -13,12 +13,14 @@
 //! - A fact that a host of an earlier release does not report yields no finding.
 //! - Supervision does not read the condition, so an outage restarts nothing.
 
+mod comparison;
 mod facts;
 mod outcomes;
 mod reason;
 
 use alloc::{format, string::String, vec::Vec};
 
+pub use comparison::Comparison;
 pub use facts::{Channel, Connection, Facts, Overdue, Phase, Process};
 use fleet_types::Timestamp;
 pub use outcomes::{Failing, Outcome, Outcomes};

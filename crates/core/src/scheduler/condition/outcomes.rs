@@ -24,7 +24,8 @@ const FAILURES_MIN: u32 = 3;
 const DOUBT_MS: u64 = 30_000;
 /// Time after the latest failure for which a group avoids the agent, in milliseconds.
 const AVOIDED_MS: u64 = 60_000;
-/// Time after which failures that may not be the agent's fault are forgotten, in milliseconds.
+/// Time after which single failures are forgotten, in milliseconds. So are failures at a model,
+/// because the health of the route goes on to show those.
 const LAPSE_MS: u64 = 600_000;
 
 /// The end of a message that has reached its agent.
@@ -53,7 +54,7 @@ pub struct Failing {
 
 impl Failing {
     pub(super) fn has_lapsed(&self, now: Timestamp) -> bool {
-        self.reason != Reason::ProgramFailing && now >= self.at.plus_ms(LAPSE_MS)
+        self.reason == Reason::ModelFailing && now >= self.at.plus_ms(LAPSE_MS)
     }
 
     /// Returns whether the agent gets another chat, without which it could never show a recovery.
@@ -91,7 +92,8 @@ impl Outcomes {
             *self = Self { answered: Some(text), ..Self::default() };
             return;
         }
-        if self.answered.is_some() && outcome != Outcome::FailedUnread {
+        let keeps_failing = self.failing.is_some_and(|it| !it.has_lapsed(now));
+        if self.answered.is_some() && !keeps_failing && outcome != Outcome::FailedUnread {
             // Rare bad requests must not add up over days.
             self.failures.take_if(|it| now >= it.latest.plus_ms(LAPSE_MS));
         }

@@ -1,7 +1,7 @@
 //! Conversions of the commands of one log entry to and from their stored form.
 
 use fleet_core as core;
-use fleet_types::Timestamp;
+use fleet_types::{Revision, Timestamp};
 use prost::{
     Message,
     encoding::{decode_varint, encode_varint},
@@ -21,6 +21,7 @@ fn put_command(command: &core::Command) -> wire::Command {
         request_id: request.map(|r| r.id.to_string()).unwrap_or_default(),
         request_fingerprint: request.map_or(0, |r| r.fingerprint),
         audit: command.audit.as_deref().map(access::put_note),
+        planned_at: command.planned_at.map(|it| it.0),
         by_admin: command.by_admin,
         operation: Some(put_operation(&command.operation)),
     }
@@ -41,6 +42,7 @@ fn get_command(command: wire::Command) -> Result<core::Command> {
         operation,
         audit,
         by_admin: command.by_admin,
+        planned_at: command.planned_at.map(Revision),
     })
 }
 

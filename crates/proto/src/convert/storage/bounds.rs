@@ -1,10 +1,10 @@
 //! Conversions of limits, bounds and purges of fleets to and from their stored form.
 
 use fleet_core::{
-    commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet},
-    model::{AgentDefaults, Bounds, Suspension, Tenancy},
+    commands::{ClaimFleets, ConfirmFleetPurged, ContinuePurge, PurgeFleet, WantedClaim},
+    model::{AgentDefaults, Bounds, Claim, Suspension, Tenancy},
 };
-use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Timestamp};
+use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Revision, Timestamp};
 
 use super::{Result, get_network, get_purge_stage, parse, put_network, put_purge_stage};
 use crate::storage as wire;
@@ -62,6 +62,7 @@ pub(super) fn put_bounds(bounds: &Bounds) -> wire::Bounds {
         network: put_network(bounds.network),
         allowed_hosts: bounds.allowed_hosts.as_ref().map(put_hosts),
         waiting_tasks: bounds.waiting_tasks,
+        shares: bounds.shares,
     }
 }
 
@@ -75,14 +76,19 @@ pub(super) fn get_bounds(bounds: wire::Bounds) -> Result<Bounds> {
         network: get_network(bounds.network)?,
         allowed_hosts: get_hosts(bounds.allowed_hosts)?,
         waiting_tasks: bounds.waiting_tasks,
+        shares: bounds.shares,
     })
 }
 
 pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
+    let Claim { digest, since, written, group } = tenancy.claim;
+    let claim = wire::Claim { digest, since: since.0, written: written.0, group };
     wire::TenancyRecord {
         fleet: tenancy.fleet.to_string(),
         is_bounded: tenancy.is_bounded,
         keys: tenancy.keys.iter().map(ToString::to_string).collect(),
+        claim: (tenancy.claim != Claim::default()).then_some(claim),
+        absent_nodes: tenancy.absent_nodes.iter().map(|(node, epoch)| (node.0, epoch.0)).collect(),
         stage: put_purge_stage(tenancy.stage),
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
@@ -98,10 +104,17 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
 
 pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
     let billed_as: Option<&String> = Some(&tenancy.billed_as).filter(|name| !name.is_empty());
+    let wire::Claim { digest, since, written, group } = tenancy.claim.unwrap_or_default();
     Ok(Tenancy {
         fleet: parse("fleet", &tenancy.fleet)?,
         is_bounded: tenancy.is_bounded,
         keys: tenancy.keys.iter().map(|key| parse("secret", key)).collect::<Result<_>>()?,
+        claim: Claim { digest, since: Revision(since), written: Revision(written), group },
+        absent_nodes: tenancy
+            .absent_nodes
+            .into_iter()
+            .map(|(node, epoch)| (NodeId(node), Epoch(epoch)))
+            .collect(),
         stage: get_purge_stage(tenancy.stage)?,
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
@@ -143,4 +156,24 @@ pub(super) fn get_confirm(confirm: &wire::ConfirmFleetPurged) -> Result<ConfirmF
         fleet: parse("fleet", &confirm.fleet)?,
         below_uid: confirm.below_uid,
     })
+}
+
+pub(super) fn put_claims(command: &ClaimFleets) -> wire::ClaimFleets {
+    let put = |it: &WantedClaim| wire::WantedClaim {
+        fleet: it.fleet.to_string(),
+        digest: it.digest,
+        compared_at: it.compared_at.0,
+    };
+    wire::ClaimFleets { claims: command.claims.iter().map(put).collect() }
+}
+
+pub(super) fn get_claims(command: &wire::ClaimFleets) -> Result<ClaimFleets> {
+    let get = |it: &wire::WantedClaim| {
+        Ok(WantedClaim {
+            fleet: parse("fleet", &it.fleet)?,
+            digest: it.digest,
+            compared_at: Revision(it.compared_at),
+        })
+    };
+    Ok(ClaimFleets { claims: command.claims.iter().map(get).collect::<Result<_>>()? })
 }

@@ -234,3 +234,32 @@ fn a_new_root_of_the_machine_needs_no_restart() {
         ask(&agent).await.json(200);
     });
 }
+
+#[test]
+fn the_cluster_chooses_whether_a_refused_prompt_goes_to_a_fallback() {
+    run(async |bed| {
+        let server = fleet_testbed::http::Server::start(|request| {
+            let status: u16 = if request.body().contains("lenient") { 200 } else { 400 };
+            hyper::Response::builder().status(status).body("{}".into()).unwrap()
+        })
+        .await;
+        let route = ModelRoute {
+            api: Api::Openai.into(),
+            url: format!("http://{}", server.address),
+            fallback: vec!["main/lenient".into()],
+            ..Default::default()
+        };
+        let agent = agent_with(bed, &[("main", route)]).await;
+        assert_eq!(ask(&agent).await.status, 200);
+        crate::old_clients::choose(
+            bed,
+            fleet_proto::v1::Compatibility {
+                refusals_skip_fallbacks: Some(true),
+                ..Default::default()
+            },
+        )
+        .await;
+        pass(120).await;
+        assert_eq!(ask(&agent).await.status, 400);
+    });
+}

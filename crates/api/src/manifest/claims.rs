@@ -1,0 +1,95 @@
+//! `ManifestService.ClaimFleets`. [`ClaimFleets`] has the rules.
+
+use std::collections::BTreeSet;
+
+use fleet_control::{auth::caller::Caller, proposer::voter_too_old};
+use fleet_core::{
+    Operation, State,
+    commands::{ClaimFleets, WantedClaim},
+    rules::RULES_OF_CLAIMS,
+};
+use fleet_proto::{
+    error::invalid_field,
+    resource,
+    v1::{ClaimFleetsRequest, ClaimFleetsResponse, FleetClaim},
+};
+use fleet_types::{FleetName, Revision, limits::FLEETS_MAX};
+use tonic::Status;
+
+use crate::Api;
+
+fn parse(request: &ClaimFleetsRequest) -> Result<Vec<WantedClaim>, Status> {
+    let ClaimFleetsRequest { names, digests, .. } = request;
+    if names.len() > FLEETS_MAX {
+        let why = format!("name at most {FLEETS_MAX} fleets");
+        return Err(invalid_field("LIMIT_REACHED", "names", &names.len().to_string(), why));
+    }
+    if digests.len() != names.len() || digests.contains(&0) {
+        let why = "state one number above 0 for each fleet";
+        return Err(invalid_field("MANIFEST_INVALID", "digests", &digests.len().to_string(), why));
+    }
+    let compared_at = Revision(request.compared_at());
+    let wanted = |(name, digest): (&String, &u64)| {
+        Ok(WantedClaim {
+            fleet: resource::parse_fleet("names", name)?,
+            digest: *digest,
+            compared_at,
+        })
+    };
+    names.iter().zip(digests).map(wanted).collect()
+}
+
+fn show(state: &State, wanted: &WantedClaim) -> FleetClaim {
+    let claim = state.claim(&wanted.fleet);
+    FleetClaim {
+        held: claim.digest == wanted.digest,
+        since_revision: claim.since.0,
+        write_revision: claim.written.0,
+        suspended: state.suspension(&wanted.fleet).is_some(),
+    }
+}
+
+fn left_out(state: &State, caller: &Caller, wanted: &[WantedClaim]) -> Vec<String> {
+    let named: BTreeSet<&FleetName> = wanted.iter().map(|it| &it.fleet).collect();
+    let groups: BTreeSet<u64> =
+        named.iter().map(|it| state.claim(it).group).filter(|it| *it != 0).collect();
+    let others = state.fleets().keys().filter(|it| !named.contains(it) && caller.sees(it));
+    others.filter(|it| groups.contains(&state.claim(it).group)).map(resource::fleet).collect()
+}
+
+impl Api {
+    pub(super) async fn claim(
+        &self,
+        caller: &Caller,
+        request: ClaimFleetsRequest,
+    ) -> Result<ClaimFleetsResponse, Status> {
+        let wanted = parse(&request)?;
+        self.linearize().await?;
+        if self.raft.rules() < RULES_OF_CLAIMS {
+            return Err(voter_too_old(&[]));
+        }
+        let only_reads = request.compared_at.is_none();
+        // A repeat has made a comparison of its own.
+        let content = ClaimFleetsRequest { compared_at: None, ..request };
+        let first = self.done_at(&content.request_id, &content).await?;
+        let new_id = if first.is_none() { content.request_id.as_str() } else { "" };
+        let holds_all = self.raft.read(|state| wanted.iter().all(|it| show(state, it).held));
+        let is_needless = only_reads || holds_all && new_id.is_empty();
+        if !is_needless {
+            let operation = Operation::ClaimFleets(ClaimFleets { claims: wanted.clone() });
+            self.change(new_id, &content, operation).await?;
+        }
+        // Raft announces an index after it has changed the state, so the claims may be newer.
+        let applied: u64 = *self.raft.applied_index().borrow();
+        Ok(self.raft.read(|state| {
+            let claims: Vec<FleetClaim> = wanted.iter().map(|it| show(state, it)).collect();
+            let revisions = claims.iter().map(|it| it.since_revision.max(it.write_revision));
+            ClaimFleetsResponse {
+                revision: revisions.fold(applied, u64::max),
+                claims,
+                first_revision: first.map(|it| it.0),
+                left_out_fleets: left_out(state, caller, &wanted),
+            }
+        }))
+    }
+}
