@@ -111,7 +111,9 @@ pub fn judge(step: &Step, released: &Seen, built: &Seen, mixed: &Seen) -> Result
     let is_corrected = |seen: &Seen| {
         seen.code == correction.code && seen.out.trim().replace('\n', " ") == correction.out
     };
-    if differences(step, released, built).is_empty() {
+    if correction.ground.is_none() {
+        Err(format!("the correction {:?} lacks its ground: make it a setting", correction.name))
+    } else if differences(step, released, built).is_empty() {
         Err(format!("the correction {:?} is stale: both builds give {built:?}", correction.name))
     } else if !is_corrected(built) {
         Err(format!("this build lacks the corrected result: {built:?}"))
@@ -131,11 +133,12 @@ fn only_additions_and_true_corrections_pass() {
         ("0 $ x", r#"{"a":null}"#, "{}", false),
         ("0 $ x", "yes", "yes\n", false),
         ("1 $ x", "", "", false),
+        ("0 $ x\n  = runs: 0 2", "3", "2", false),
         ("0 ~ x", "a  ready", "title\na  n1   ready", true),
         ("0 ~ x", "a  ready", "a  not ready", false),
-        ("0 $ x\n  = runs: 0 2", "3", "2", true),
-        ("0 $ x\n  = runs: 0 2", "3", "1", false),
-        ("0 $ x\n  = runs: 0 2", "2", "2", false),
+        ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "3", "2", true),
+        ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "3", "1", false),
+        ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "2", "2", false),
     ] {
         let verdict = judge(&steps::parse(scene)[0], &seen(old), &seen(new), &seen(old));
         assert_eq!(verdict.is_ok(), passes, "{scene}: {old} and {new}");

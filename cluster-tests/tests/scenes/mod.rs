@@ -9,7 +9,7 @@ use std::{
     collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Command, Stdio},
     thread,
 };
 
@@ -18,7 +18,7 @@ use fleet_proto::v1::node::State;
 
 use self::{
     compare::{Masks, Seen, judge},
-    steps::Step,
+    steps::{Ground, Step},
 };
 use crate::{entries::open_entry, models::Provider, upgrade::LAST_RELEASE};
 
@@ -65,9 +65,18 @@ fn play(steps: &[Step], cluster: &Cluster, command_line: &Path, masks: &Masks) -
     steps.iter().map(run).collect()
 }
 
+fn assert_quoted(ground: &Ground) {
+    let Ground::Manual { page, words } = ground else { return };
+    let shown =
+        Command::new("git").args(["show", &format!("{LAST_RELEASE}:{page}")]).output().unwrap();
+    let text = String::from_utf8_lossy(&shown.stdout).replace('\n', " ");
+    assert!(text.contains(words), "{page} of the last release does not say: {words}");
+}
+
 fn assert_agrees(scene: &str, nodes: u32) {
     let steps: Vec<Step> = steps::parse(&read(scene));
     let masks = Masks::parse(&read("masks.txt"));
+    steps.iter().filter_map(|it| it.correction.as_ref()?.ground.as_ref()).for_each(assert_quoted);
     let old: PathBuf = release(LAST_RELEASE);
     let new: PathBuf = binary();
     let clusters =

@@ -7,6 +7,24 @@ pub struct Correction {
     pub code: i32,
     /// The standard output, with a space for each line break.
     pub out: String,
+    pub ground: Option<Ground>,
+}
+
+/// The reason why a result of the last release was wrong.
+pub enum Ground {
+    /// The result broke these words of that release's manual.
+    Manual { page: String, words: String },
+    /// The scene names the harm that the result could do.
+    Danger,
+}
+
+fn parse_ground(text: &str) -> Option<Ground> {
+    let (page, words) = text.split_once(": ").filter(|it| it.1.split(' ').count() >= 5)?;
+    Some(if page == "danger" {
+        Ground::Danger
+    } else {
+        Ground::Manual { page: page.into(), words: words.into() }
+    })
 }
 
 /// A script whose results are compared.
@@ -32,7 +50,11 @@ pub fn parse(scene: &str) -> Vec<Step> {
                 name: name.into(),
                 code: code.parse().expect(text),
                 out: out.into(),
+                ground: None,
             });
+        } else if let Some(ground) = text.strip_prefix("  ! ") {
+            let step = steps.last_mut().expect(text);
+            step.correction.as_mut().expect(text).ground = parse_ground(ground);
         } else if !text.is_empty() && !text.starts_with('#') {
             let words: Vec<&str> = text.splitn(3, ' ').collect();
             let [code, sign @ ("$" | "~"), script] = words[..] else { panic!("no step: {text}") };
