@@ -20,6 +20,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/host/src/host/points.rs",
     "crates/server/src/access",
     "crates/api/src",
+    "crates/manifest/src/apply",
     "crates/manifest/src/plan",
     "crates/manifest/src/refusal.rs",
     "crates/control/src/auth",
