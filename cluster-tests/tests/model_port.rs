@@ -65,14 +65,6 @@ fn calls_outlast_a_restart_and_wait_out_a_crash() {
     cluster.start(1);
     assert!(waiting.wait().unwrap().success());
     assert_eq!(held_listener(&cluster), listener);
-    // The guards have just dropped the listener when the daemon stops.
-    cluster.signal_guards(1, "HUP");
-    cluster.end(1, "TERM");
-    assert!(
-        cluster.shell(1, "ss -Hltpe sport = 7403").out.contains(&listener),
-        "the port is closed"
-    );
-    cluster.start(1);
     cluster.wait_ready("f/a", 1, 30);
     assert_eq!(cluster.agent("f/a")["pid"], pid);
 }
@@ -118,4 +110,18 @@ fn the_group_of_an_agent_cannot_bind_the_free_port() {
         assert!(bind(family, 7400).contains("PermissionError"));
         assert!(bind(family, 7403).contains("PermissionError"));
     }
+}
+
+#[test]
+fn the_port_stays_open_if_the_daemon_stops_right_after_the_upgrade_of_its_guards() {
+    let mut cluster = Cluster::formed(3, CALM);
+    // A leader hands over first, and may take long enough to hide the gap.
+    let follower = cluster.leader() % 3 + 1;
+    let is_held = |cluster: &Cluster| {
+        cluster.shell(follower, "ss -Hltp sport = 7403").out.contains("fleet-guard")
+    };
+    until(30, "the guards to hold the port", || is_held(&cluster).then_some(()));
+    cluster.signal_guards(follower, "HUP");
+    cluster.end(follower, "TERM");
+    assert!(is_held(&cluster), "the port is closed");
 }
