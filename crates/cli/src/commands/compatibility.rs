@@ -82,7 +82,7 @@ pub async fn run(global: &Global, command: Compatibility) -> Result<ExitCode> {
             cluster_status(&client).await?.status.and_then(|it| it.compatibility)
         }
         Compatibility::Set(stated) => {
-            let compatibility = Some(v1::Compatibility {
+            let compatibility = v1::Compatibility {
                 chats_run_once: stated.chats_run_once,
                 results_as_text: stated.results_as_text,
                 swap_beside_limit: stated.swap_beside_limit,
@@ -92,13 +92,12 @@ pub async fn run(global: &Global, command: Compatibility) -> Result<ExitCode> {
                 retries_run_again: stated.retries_run_again,
                 refusals_skip_fallbacks: stated.refusals_skip_fallbacks,
                 trials_ignore_chats: stated.trials_ignore_chats,
-            });
-            fleet_manifest::older_leader::require_settings(
-                &client,
-                compatibility.unwrap_or_default(),
-            )
-            .await?;
-            let request = SetCompatibilityRequest { compatibility, request_id: request_id() };
+            };
+            fleet_manifest::older_leader::require_settings(&client, compatibility).await?;
+            let request = SetCompatibilityRequest {
+                compatibility: Some(compatibility),
+                request_id: request_id(),
+            };
             call!(client, ClusterServiceClient::set_compatibility, request).await?.compatibility
         }
     };
