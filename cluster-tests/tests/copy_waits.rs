@@ -37,9 +37,9 @@ fleet_store.request_copy()
 
 fn gateways() -> [Command; 2] {
     let mut openclaw = Command::new("node");
-    openclaw.args(["--eval", OPENCLAW]).current_dir(checkout("packaging/runtimes/openclaw/tuning"));
+    openclaw.args(["--eval", OPENCLAW]).current_dir(checkout("gateways/openclaw/tuning"));
     let mut nanobot = Command::new("python3");
-    nanobot.args(["-B", "-c", NANOBOT]).current_dir(checkout("packaging/runtimes/nanobot/tuning"));
+    nanobot.args(["-B", "-c", NANOBOT]).current_dir(checkout("gateways/nanobot/tuning"));
     [openclaw, nanobot]
 }
 

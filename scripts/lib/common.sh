@@ -111,7 +111,7 @@ complete_openclaw() {
 # `tuning/build-cache` completes the files on each node.
 install_tuning() {
   local file place
-  for file in "$root"/packaging/runtimes/openclaw/{tuning,plugin}/*; do
+  for file in "$root"/gateways/openclaw/{tuning,plugin}/*; do
     place=$1/tuning/${file##*/}
     [[ ${file%/*} = */tuning ]] ||
       place=$1/node_modules/openclaw/dist/extensions/fleet-guests/${file##*/}
@@ -279,7 +279,7 @@ install_current() (
     cat "$recipe/build"
     [ ! -d "$recipe/$version" ] || (LC_ALL=C && cat "$recipe/$version"/*)
     [ "$name" != openclaw ] || echo "$version $node_version $npm_version ${openclaw_plugins[*]}"
-    [ "$name" != nanobot ] || (LC_ALL=C && readlink -f /usr/bin/python3 && cat "$recipe"/tuning/*.py)
+    [ "$name" != nanobot ] || (LC_ALL=C && readlink -f /usr/bin/python3 && cat "$root"/gateways/nanobot/tuning/*.*)
   } | sha256sum)
   if [ "$(cat "$into/built-from" 2>/dev/null)" = "$inputs" ] && equals_lock "$into"; then exit 0; fi
   ! runs_from "$into" || die "$into does not follow from the current lock, and programs run from there: \

@@ -70,6 +70,7 @@ build_runtime() {
   local work=$1 name=$2
   mkdir -p "$work/scripts/lib" "$work/cluster-tests" "$work/packaging/runtimes"
   cp -r "$root/scripts/lib" "$work/scripts/"
+  cp -r "$root/gateways" "$work/"
   cp -r "$root/cluster-tests/gateways" "$work/cluster-tests/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then
@@ -109,11 +110,11 @@ accept_runtime() {
 #
 # The search for the fitting parts runs fetched code, so it runs without root, in a folder that links to the libraries.
 refresh_nanobot() {
-  local into=$1 work=${1%/*}/.${1##*/} recipe=$root/packaging/runtimes/nanobot lost schema
-  ! cmp -s <(cat "$recipe"/tuning/*.py) <(cat "$into"/tuning/*.py) || return 0
+  local into=$1 work=${1%/*}/.${1##*/} sources=$root/gateways/nanobot/tuning lost schema
+  ! cmp -s <(cat "$sources"/*.*) <(cat "$into"/tuning/*.*) || return 0
   say "renewing the tuning of $into"
   rm -rf "$work"
-  install -D -m 644 -t "$work/tuning" "$recipe"/tuning/*.py
+  install -D -m 644 -t "$work/tuning" "$sources"/*.*
   cp -a "$into/bin" "$into/pyvenv.cfg" "$work/"
   ln -s "$into/lib" "$work/lib"
   if ! without_root "$work" "$work/bin/python" -I -m compileall -q -d "$into/tuning" tuning ||

@@ -14,7 +14,7 @@ import { zstdCompressSync } from "node:zlib";
 import { askHistory, search } from "./history.mjs";
 
 const DIST = `${process.argv[2]}/node_modules/openclaw/dist`;
-const TUNING = `${import.meta.dirname}/../../../packaging/runtimes/openclaw/tuning/`;
+const TUNING = `${import.meta.dirname}/../../../gateways/openclaw/tuning/`;
 const HOME = fs.mkdtempSync(`${tmpdir()}/conversations-`);
 const SESSIONS = `${HOME}/.openclaw/agents/main/agent/openclaw-agent.sqlite`;
 const GATEWAY_BOT = '{"audience": "everyone"}';

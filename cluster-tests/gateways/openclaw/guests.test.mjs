@@ -6,7 +6,7 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { after, mock, test } from "node:test";
 
-const TUNING = `${import.meta.dirname}/../../../packaging/runtimes/openclaw/tuning/`;
+const TUNING = `${import.meta.dirname}/../../../gateways/openclaw/tuning/`;
 const HOME = fs.mkdtempSync(`${tmpdir()}/guests-`);
 const DAY_MS = 86_400_000;
 // Every later release must read these records of format 1.

@@ -86,7 +86,7 @@ for (const [file, text] of Object.entries(FILES)) write(`${DIST}/${file}`, text)
 write("plugin.mjs", PLUGIN);
 write("tuning/fitting", "cache,imports");
 fs.mkdirSync(`${place}/${DIST}/extensions`);
-const tuning = `${import.meta.dirname}/../../../packaging/runtimes/openclaw/tuning`;
+const tuning = `${import.meta.dirname}/../../../gateways/openclaw/tuning`;
 fs.cpSync(tuning, `${place}/tuning`, { recursive: true });
 for (const lent of ["node", "node_modules/acorn", "node_modules/import-meta-resolve"]) {
   fs.symlinkSync(resolve(process.argv[2], lent), `${place}/${lent}`);

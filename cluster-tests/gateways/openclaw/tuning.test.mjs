@@ -10,7 +10,7 @@ import { after, beforeEach, mock, test } from "node:test";
 import { setImmediate as settle } from "node:timers/promises";
 
 const ROOT = `${import.meta.dirname}/../../..`;
-const TUNING = `${ROOT}/packaging/runtimes/openclaw/tuning/`;
+const TUNING = `${ROOT}/gateways/openclaw/tuning/`;
 const HOME = fs.mkdtempSync(`${tmpdir()}/tuning-`);
 const STORE = `${HOME}/.openclaw/fleet`;
 const FIXTURE_MS = 1_798_539_010_000;
