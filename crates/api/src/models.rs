@@ -92,6 +92,9 @@ impl Api {
         if models.routes.is_empty() {
             return Err(without_routes("fleet.tokens_per_day", models.tokens_per_day));
         }
+        if models.names_providers() {
+            self.check_node_rules(fleet_core::rules::RULES_OF_GUESTS)?;
+        }
         if models.has_route_options() {
             self.check_node_rules(RULES_OF_ROUTE_OPTIONS)?;
         }

@@ -43,6 +43,25 @@ struct Leader {
     role: GrantRole,
 }
 
+impl Leader {
+    /// Returns an agent for the wait, and begins the trials that a bot still owes.
+    fn show(&self, state: &State, agent: &fleet_core::Agent) -> v1::Agent {
+        let trials = self.proves_bots_since.map(|_| self.api.trials());
+        if let Some(trials) = &trials {
+            trials.try_bot(state, agent, self.proves_bots_since);
+        }
+        let mut shown = self.api.show_agent(state, agent);
+        if shown.state() == v1::agent::State::Ready
+            && let Some(trial) = shown.condition.as_mut().and_then(|it| it.model_trial.as_mut())
+            && trial.state() == v1::model_trial::State::Answered
+            && trials.is_some_and(|it| it.try_gateway(state, agent))
+        {
+            *trial = fleet_control::leader::trials::pending();
+        }
+        for_role(shown, self.role)
+    }
+}
+
 impl Source for Leader {
     const PAUSE: Duration = Duration::from_millis(50);
 
@@ -68,15 +87,7 @@ impl Source for Leader {
             api.raft.read(|state| {
                 names.iter().try_for_each(|name| {
                     let agent = state.agent(&resource::parse_agent("names", name)?);
-                    if let Some(agent) = agent.filter(|_| self.proves_bots_since.is_some()) {
-                        api.trials().try_bot(state, agent, self.proves_bots_since);
-                    }
-                    visit(
-                        name,
-                        agent
-                            .map(|agent| for_role(api.show_agent(state, agent), self.role))
-                            .as_ref(),
-                    )
+                    visit(name, agent.map(|agent| self.show(state, agent)).as_ref())
                 })
             })?;
             tokio::task::yield_now().await;

@@ -204,6 +204,9 @@ pub const RULES_OF_OUTCOMES: u32 = 12;
 /// and the behaviours of release 0.4.0.
 pub const RULES_OF_CLAIMS: u32 = 12;
 
+/// First version that stores a route's provider, and a bot's time zone, history and transcription.
+pub const RULES_OF_GUESTS: u32 = 12;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

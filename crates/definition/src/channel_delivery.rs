@@ -2,13 +2,34 @@
 
 use fleet_proto::{
     convert::api::timestamp,
-    v1::{ChannelDelivery, channel_delivery::Cause},
+    v1::{ChannelDelivery, MessageCounts, channel_delivery::Cause},
 };
 use fleet_types::Timestamp;
 use serde_json::Value;
 
 /// Longest ordinary time in which a customer's message makes no progress, in milliseconds.
 const STALL_MAX_MS: u64 = 60_000;
+
+/// Most reasons for which a gateway may leave messages, and the longest reason in bytes.
+const REASONS_MAX: usize = 16;
+const REASON_BYTES_MAX: usize = 24;
+
+fn read_counts(counts: &Value) -> MessageCounts {
+    let count = |it: &Value| u32::try_from(it.as_u64().unwrap_or(0)).unwrap_or(u32::MAX);
+    let is_word = |reason: &str| {
+        reason.len() <= REASON_BYTES_MAX
+            && reason.bytes().all(|it| it.is_ascii_lowercase() || it == b'_')
+    };
+    let left = counts["left"].as_object().into_iter().flatten().filter(|it| is_word(it.0));
+    MessageCounts {
+        received: count(&counts["received"]),
+        answered: count(&counts["answered"]),
+        left: left.take(REASONS_MAX).map(|(reason, it)| (reason.clone(), count(it))).collect(),
+        unexplained_chats: count(&counts["unexplained_chats"]),
+        apology_chats: count(&counts["apology_chats"]),
+        refused_chats: count(&counts["refused_chats"]),
+    }
+}
 
 /// Reads the object at `channels.delivery`. A key with a wrong type counts as absent, so that it
 /// hides no other key. `quote` makes a text of the agent safe to show.
@@ -28,6 +49,7 @@ pub(crate) fn read(
         unanswered: count("unanswered"),
         refused: count("refused"),
         login_refused: report["login_refused"] == true,
+        counts: report.get("counts").map(read_counts),
         ..ChannelDelivery::default()
     };
     if delivery.unanswered > 0 {

@@ -70,6 +70,12 @@ pub trait Backend: Send + Sync {
         host: &HostPort,
     ) -> Result<Outbound, Status>;
 
+    /// Sends a text to an agent of this node, in a conversation that no guest sees.
+    ///
+    /// # Errors
+    /// If the agent gives no reply.
+    async fn send_trial_message(&self, id: &AgentId, text: &str) -> Result<String, Status>;
+
     /// Returns the agent of this node that has a key; none if there is no such agent, or if the
     /// agent has no lease.
     fn holder_of(&self, key: &str) -> Option<KeyHolder>;

@@ -18,6 +18,7 @@ const PROBLEMS = {
   AGENT_CHANNEL_DOWN: "A channel is not connected",
   AGENT_CRASH_LOOPING: "Stopped after repeated crashes",
   AGENT_MESSAGES_FAILING: "Messages keep failing",
+  GUESTS_UNANSWERED: "Some guests get no answers",
   AGENT_MESSAGE_UNANSWERED: "A guest is waiting for an answer",
   AGENT_NOT_SERVING: "Out of service",
   AGENT_PENDING: "Waiting for room to run",

@@ -21,6 +21,7 @@ mod map_values;
 pub mod mask;
 pub mod node_report;
 pub mod problems;
+pub mod providers;
 pub mod request_rule;
 pub mod resource;
 

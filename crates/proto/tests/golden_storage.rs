@@ -526,6 +526,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(allowed_hosts::operations().into_iter().enumerate());
     let all = all.chain([(0, routes::operation()), (1, routes::plain_operation())]);
     let all = all.chain([(0, bots::operation()), (1, bots::forgetting())]);
+    let all = all.chain([(2, bots::listening()), (2, routes::with_provider())]);
     let all = all.chain([(0, setup::operation())]);
     let all = all.chain(outcomes::operations().into_iter().enumerate());
     let all = all.chain(healing::operations().into_iter().enumerate());
@@ -743,6 +744,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(reseal::operations())
             .chain(hosting::operations())
             .chain([routes::operation(), routes::plain_operation(), bots::operation()])
+            .chain([bots::listening(), routes::with_provider()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

@@ -44,6 +44,7 @@ const OTHER_CODES: &[&str] = &[
     WEBHOOK_PROBLEMS,
     DOMAIN_PROBLEMS,
     GUEST_PROBLEMS,
+    ANSWER_PROBLEMS,
     TASK_PROBLEMS,
     COPY_PROBLEMS,
     RUNTIME_PROBLEMS,
@@ -71,6 +72,7 @@ const BUDGET_PROBLEMS: &str = "crates/api/src/status/budget_problems.rs";
 const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
 /// The file that finds the agents whose guests are not kept apart.
 const GUEST_PROBLEMS: &str = "crates/api/src/status/shared_bots.rs";
+const ANSWER_PROBLEMS: &str = "crates/api/src/status/guest_problems.rs";
 /// The file that finds the problems about webhooks.
 const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
 /// File with the problems of the domain.
@@ -221,6 +223,7 @@ fn the_page_of_problems_lists_every_problem() {
         WEBHOOK_PROBLEMS,
         DOMAIN_PROBLEMS,
         GUEST_PROBLEMS,
+        ANSWER_PROBLEMS,
         TASK_PROBLEMS,
         COPY_PROBLEMS,
         RUNTIME_PROBLEMS,

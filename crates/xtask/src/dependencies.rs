@@ -177,7 +177,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ),
     ("xtask", &[]),
     ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),
-    ("cluster-tests", &["fleet-client", "fleet-proto"]),
+    ("cluster-tests", &["fleet-client", "fleet-ingress", "fleet-proto", "fleet-types"]),
 ];
 
 /// Pure crates. They are `no_std` outside tests, and the only external crates they may use are

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use fleet_core::{AgentSpec, model::BundleFile, rules::RULES_OF_BOTS};
+use fleet_control::leader::tasks::cron::zone_name;
+use fleet_core::{
+    AgentSpec,
+    model::{BundleFile, ModelApi, Models, allows_model},
+};
 use fleet_definition::config_merge;
 use fleet_proto::{convert::bots, error::invalid_field, v1};
 use serde_json::Value;
@@ -13,6 +17,30 @@ use crate::{Api, fleet::FleetDefaults};
 fn conflict(field: &str, why: &str) -> Status {
     let owner = if field.starts_with("fleet.") { "fleet" } else { "agent" };
     invalid_field("BOT_CONFLICT", field, "", format!("{why}: remove it from the {owner}"))
+}
+
+/// Demands the official spelling, because nanobot does not start with another one.
+fn check_zone(stated: &str) -> Result<(), String> {
+    match zone_name(stated) {
+        Some(name) if name != stated => Err(format!("{stated:?} is misspelt: write {name}")),
+        None if !stated.is_empty() => {
+            Err(format!("{stated:?} is no time zone: write one such as Europe/Madrid or UTC"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_transcription(stated: &str, models: &Models) -> Result<(), String> {
+    let (name, model) = stated.split_once('/').unwrap_or_default();
+    let route = name.parse::<fleet_types::RouteName>().ok().and_then(|it| models.routes.get(&it));
+    let why = match route.filter(|it| it.api == ModelApi::OpenAi) {
+        _ if stated.is_empty() => return Ok(()),
+        _ if model.is_empty() => "names no model: write ROUTE/MODEL, like main/whisper-1",
+        None => "names no route with `api: openai`: add such a route to `models`",
+        Some(route) if allows_model(&route.options.allowed_models, model) => return Ok(()),
+        Some(_) => "is not allowed on its route: extend `allowed_models`",
+    };
+    Err(format!("{stated:?} {why}"))
 }
 
 impl Api {
@@ -26,8 +54,12 @@ impl Api {
 
     /// Checks the bot of an agent against its runtime, and against raw keys and variables.
     pub(crate) fn check_bot(&self, spec: &AgentSpec, fleet: &FleetDefaults) -> Result<(), Status> {
-        let Some(bot) = spec.bot.as_deref().map(bots::bot) else { return Ok(()) };
-        self.check_node_rules(RULES_OF_BOTS)?;
+        let Some(bot) = &spec.bot else { return Ok(()) };
+        self.check_node_rules(bot.min_rules())?;
+        check_zone(&bot.time_zone).map_err(|why| bots::invalid("time_zone", why))?;
+        check_transcription(&bot.transcription, &fleet.models)
+            .map_err(|why| bots::invalid("transcription", why))?;
+        let bot = bots::bot(bot);
         let settings = self.runtimes.bot_settings(spec.runtime.as_str(), &bot);
         let settings = settings.map_err(|it| bots::invalid(&it.key, it.why))?;
         let check = |own: &str| {

@@ -142,6 +142,10 @@ fn parse(state: &State, id: &AgentId, request: &EditBotRequest) -> Result<Option
         owner_digests: digests.into_iter().collect(),
     };
     command.check(state).map_err(|it| from_rejection(&it))?;
+    if super::form::lacks_budget(state, agent, command.bot.audience) {
+        let edit = "open a bot to everyone until the operator has set a budget";
+        return Err(from_rejection(&fleet_core::FleetRejection::EditRefused(edit).of(&id.fleet)));
+    }
     let mut agent = convert::agent(state, agent);
     agent.spec.get_or_insert_default().bot = Some(new);
     Ok(Some(Parsed { command, values, keys, agent }))

@@ -2,7 +2,7 @@
 
 use fleet_core::{
     Agent, ChangeState, ChangeStep, Fleet, Rejection, State, SteerChange,
-    model::{Bot, BotChannel, Rollout},
+    model::{Audience, Bot, BotChannel, Rollout},
 };
 use fleet_proto::{
     convert::{bots, change},
@@ -21,6 +21,16 @@ pub(super) struct Found<'a> {
     pub(super) bot: &'a Bot,
     /// The latest edit of the owner, or the undo of an edit.
     pub(super) latest: Option<&'a Rollout>,
+}
+
+/// Returns whether a new audience would let strangers spend the operator's money without a limit.
+pub(super) fn lacks_budget(state: &State, agent: &Agent, audience: Audience) -> bool {
+    let spec = agent.wanted();
+    let is_unlimited = |it: &Fleet| it.models.budgets().chain(spec.budgets()).next().is_none();
+    audience == Audience::Everyone
+        && spec.bot.as_ref().is_some_and(|bot| bot.audience != audience)
+        && !spec.model.is_empty()
+        && state.fleets().get(&agent.id.fleet).is_some_and(is_unlimited)
 }
 
 /// Returns a bot, and refuses any other agent.
@@ -91,6 +101,7 @@ fn show(state: &State, id: &AgentId) -> Result<v1::BotForm, Status> {
         audiences: bot
             .audiences_for_owner()
             .iter()
+            .filter(|it| !lacks_budget(state, agent, **it))
             .map(|it| bots::show_audience(*it).into())
             .collect(),
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel_form(it))).collect(),

@@ -20,6 +20,7 @@ pub(crate) mod agent_counts;
 mod budget_problems;
 pub(crate) mod disk_problems;
 pub(crate) mod domain_problems;
+pub(crate) mod guest_problems;
 pub(crate) mod listing;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;

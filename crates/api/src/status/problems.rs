@@ -545,7 +545,8 @@ pub(crate) fn of_agent(
     let of_memory =
         if urgent.is_none() { super::memory_problems::of_agent(observed, agent) } else { None };
     let [failing, waiting] = of_messages(agent, condition);
-    let all = [urgent, failing, waiting, of_memory].into_iter().flatten();
+    let of_guests = super::guest_problems::of_agent(observed, agent);
+    let all = [urgent, failing, waiting, of_guests, of_memory].into_iter().flatten();
     all.map(|found| about(resource::agent(&agent.id), found)).collect()
 }
 

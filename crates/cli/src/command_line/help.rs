@@ -62,6 +62,7 @@ const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version setup setup-timeout"),
     ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
     ("Guests of a bot", "audience allow guest-messages-per-day forget-after remove-allow"),
+    ("Messages to a bot", "time-zone history-tokens transcription"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route remove-route"),
     (
@@ -121,10 +122,10 @@ fn option_groups(path: &str) -> &'static [Group] {
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]
         }
-        "setup" => &[(
-            "Answers",
-            "provider key-file model persona channel token-file audience telegram-server",
-        )],
+        "setup" => &[
+            ("Model", "provider key-file workspace model"),
+            ("Bot", "persona time-zone channel token-file audience telegram-server"),
+        ],
         "init" | "join" => &[THIS_NODE],
         "restore" => &[CREDENTIALS, THIS_NODE],
         _ => &[],

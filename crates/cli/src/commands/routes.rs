@@ -9,7 +9,7 @@ use fleet_types::limits::ROUTES_BYTES_MAX;
 
 /// The optional keys of a route in an option.
 const FURTHER_KEYS: &str = "fallback, timeout, allowed_models, query, headers, secret_headers, \
-                            key_header, ca_file, proxy, proxy_secret, allow and user";
+                            key_header, ca_file, proxy, proxy_secret, provider, allow and user";
 
 /// The form of a route in an option.
 const ROUTE_FORM: &str =
@@ -60,6 +60,7 @@ pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
             "ca_file" => route.ca = read_ca(value)?,
             "allow" => route.allow.push(value.into()),
             "user" => route.user = value.into(),
+            "provider" => route.provider = value.into(),
             "proxy" => route.proxy = value.into(),
             "proxy_secret" => route.proxy_secret = value.into(),
             _ => {

@@ -40,7 +40,8 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 6] = [
+const HINTS: [&str; 7] = [
+    "MODEL_ENDS",
     "NODES_UNEVEN",
     "NODE_DEGRADED",
     "SWAP_UNUSED",

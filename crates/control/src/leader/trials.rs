@@ -10,6 +10,7 @@
 //! # Guarantees
 //! - A restart, a move, a failover and an election cause no call.
 //! - While a bot works and its route stays the same, waits cost at most one call a minute.
+//!   Its node also sends it two messages, once for each definition.
 //! - A spent budget allows no paid call.
 
 use std::{
@@ -24,8 +25,11 @@ use fleet_core::{
     model::{ModelRoute, Provider},
 };
 use fleet_proto::{
-    convert::{models, usage::prices},
-    host::{FleetRoutes, TryModelRequest, model_entry_service_client::ModelEntryServiceClient},
+    convert::{bots, models, usage::prices},
+    host::{
+        FleetRoutes, GatewayTrial, TryModelRequest,
+        model_entry_service_client::ModelEntryServiceClient,
+    },
     v1::{ModelTrial, model_trial::State as Verdict},
 };
 use fleet_types::{AgentId, FleetName, NodeId, RouteName, SecretName};
@@ -47,6 +51,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Longest wait for a node, which gives the provider 180 s.
 const NODE_TIMEOUT: Duration = Duration::from_secs(200);
+/// Longest wait for the two turns of a gateway, whose prompt can be long.
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(900);
+
 /// Most open calls for the bots of one fleet, so that many new bots hit no rate limit.
 const CALLS_PER_FLEET_MAX: usize = 4;
 
@@ -104,6 +111,8 @@ struct Settings {
 struct Record {
     uid: u32,
     settings: Settings,
+    /// The definition whose gateway `end` is about; none while it is about the node's own call.
+    definition: Option<u64>,
     /// The result and its time; unset while the call is open.
     end: Arc<OnceLock<(ModelTrial, Instant)>>,
 }
@@ -166,6 +175,7 @@ impl Trials<'_> {
         route: &RouteName,
         node: NodeId,
         payer: Option<&Agent>,
+        gateway: Option<GatewayTrial>,
     ) -> BoxFuture<'static, ModelTrial> {
         let mut secrets = fleet.models.routes.get(route).into_iter().flat_map(ModelRoute::secrets);
         if let Some(secret) = secrets.find(|it| !state.has_value(fleet, it)) {
@@ -174,6 +184,7 @@ impl Trials<'_> {
             return std::future::ready(result(Verdict::KeyRefused, why)).boxed();
         }
         let model = payer.and_then(|it| it.spec.model.split_once('/')).unwrap_or_default().1;
+        let limit = if gateway.is_some() { GATEWAY_TIMEOUT } else { NODE_TIMEOUT };
         let request = TryModelRequest {
             fleet: Some(routes_with_keys(state, fleet, self.keys)),
             route: route.to_string(),
@@ -181,6 +192,7 @@ impl Trials<'_> {
             model: model.into(),
             is_bot: payer.is_some_and(|it| it.spec.bot.is_some()),
             has_tools: payer.is_some_and(has_tools),
+            gateway,
         };
         let record = state.nodes().get(&node);
         let name = record.map(|it| it.name.to_string()).unwrap_or_default();
@@ -191,7 +203,7 @@ impl Trials<'_> {
             Ok::<_, Status>(client.try_model(request).await?.into_inner().trial)
         };
         Box::pin(async move {
-            match timeout(NODE_TIMEOUT, ask).await {
+            match timeout(limit, ask).await {
                 Ok(Ok(Some(trial))) if trial.state() == Verdict::Answered => trial,
                 Ok(Ok(Some(it))) => result(it.state(), format!("on {name}, {}", it.message)),
                 _ => result(Verdict::Pending, format!("{name} is away, or runs an older release")),
@@ -217,7 +229,41 @@ impl Trials<'_> {
         let mut placed = users.into_iter().filter(|it| it.placement.is_some());
         let payer = placed.find(|it| !budgets.is_spent(state, self.meters, it));
         let node = payer.and_then(|it| it.placement.as_ref()).map_or(own, |it| it.node);
-        (self.call(state, fleet, route, node, payer), has_bots)
+        (self.call(state, fleet, route, node, payer, None), has_bots)
+    }
+
+    /// Lets a ready bot whose model has answered take two turns, because a provider may refuse only
+    /// the requests of a gateway. Returns whether a trial has begun.
+    pub fn try_gateway(&self, state: &State, agent: &Agent) -> bool {
+        let Some((bot, route)) = agent.spec.bot.as_ref().zip(agent.spec.route()) else {
+            return false;
+        };
+        let Some((fleet, placement)) =
+            state.fleets().get(&agent.id.fleet).zip(agent.placement.as_ref())
+        else {
+            return false;
+        };
+        let definition = agent.rolled.0;
+        let mut records = self.meters.trials.records.lock().expect("no holder panics");
+        let Some(record) =
+            records.get_mut(&agent.id).filter(|it| it.definition != Some(definition))
+        else {
+            return false;
+        };
+        record.definition = Some(definition);
+        record.end = Arc::default();
+        let end = record.end.clone();
+        drop(records);
+        let apology = bots::bot(bot).apology_in_force().into();
+        let gateway = GatewayTrial { uid: agent.uid, definition, apology };
+        let call = self.call(state, fleet, &route, placement.node, Some(agent), Some(gateway));
+        let slots = self.meters.trials.slots_of(&fleet.name);
+        tokio::spawn(async move {
+            let _slot = slots.acquire().await;
+            let trial = call.await;
+            end.get_or_init(|| (trial, Instant::now()));
+        });
+        true
     }
 
     /// Begins a trial of a bot's model, unless the latest trial suffices for a wait that began at
@@ -248,14 +294,15 @@ impl Trials<'_> {
             records.retain(|id, _| state.agent(id).is_some());
         }
         let end = Arc::new(OnceLock::new());
-        let record = Record { uid: agent.uid, settings: settings(), end: end.clone() };
+        let record =
+            Record { uid: agent.uid, settings: settings(), definition: None, end: end.clone() };
         records.insert(agent.id.clone(), record);
         drop(records);
         if Budgets::default().is_spent(state, self.meters, agent) {
             end.get_or_init(|| (result(Verdict::Pending, "its budget is spent"), Instant::now()));
             return;
         }
-        let call = self.call(state, fleet, &name, placement.node, Some(agent));
+        let call = self.call(state, fleet, &name, placement.node, Some(agent), None);
         let slots = self.meters.trials.slots_of(&fleet.name);
         let is_local = matches!(route.provider, Provider::Agent(_));
         tokio::spawn(async move {

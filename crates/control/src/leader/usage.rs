@@ -57,6 +57,8 @@ pub struct Meters {
     problems: Mutex<BTreeMap<NodeId, String>>,
     /// Reasons why routes fail on each node, by `fleet/route`.
     failing: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
+    /// Announced ends of models that each node has found, by `fleet/route/model`.
+    shutdowns: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
 }
 
 /// Returns whether a node may report on an agent, because the agent is there or was there last.
@@ -134,6 +136,20 @@ impl Meters {
     /// Replaces the routes that fail on a node.
     pub(super) fn note_failing(&self, node: NodeId, routes: BTreeMap<String, String>) {
         self.failing.lock().expect("no holder panics").insert(node, routes);
+    }
+
+    pub(super) fn note_shutdowns(&self, node: NodeId, dates: BTreeMap<String, String>) {
+        self.shutdowns.lock().expect("no holder panics").insert(node, dates);
+    }
+
+    /// Returns the days on which providers shut models down, by `fleet/route/model`.
+    pub fn shutdown_dates(&self) -> BTreeMap<String, String> {
+        self.shutdowns
+            .lock()
+            .expect("no holder panics")
+            .values()
+            .flat_map(BTreeMap::clone)
+            .collect()
     }
 
     /// Returns why calls fail, by node and by `fleet/route` or `fleet/route/agent`.

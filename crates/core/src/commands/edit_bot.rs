@@ -134,7 +134,7 @@ impl EditBot {
 
 impl Apply for EditBot {
     fn min_rules(&self) -> u32 {
-        RULES_OF_HOSTING
+        RULES_OF_HOSTING.max(self.bot.min_rules())
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -10,10 +10,9 @@ use fleet_types::{
 use crate::{
     model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants},
     rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_ALLOWED_HOSTS, RULES_OF_BOTS, RULES_OF_BUNDLES,
-        RULES_OF_IDLING, RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS,
-        RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SEPARATION, RULES_OF_SETUP, RULES_OF_TASKS,
-        RULES_OF_WEBHOOKS, needed_if,
+        RULES_OF_AGENT_SECRETS, RULES_OF_ALLOWED_HOSTS, RULES_OF_BUNDLES, RULES_OF_IDLING,
+        RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_ENVIRONMENT,
+        RULES_OF_SEPARATION, RULES_OF_SETUP, RULES_OF_TASKS, RULES_OF_WEBHOOKS, needed_if,
     },
 };
 
@@ -194,7 +193,7 @@ impl AgentSpec {
             .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
             .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
             .max(needed_if(!open_ports.is_empty(), RULES_OF_SEPARATION))
-            .max(needed_if(bot.is_some(), RULES_OF_BOTS))
+            .max(bot.as_ref().map_or(0, |bot| bot.min_rules()))
             .max(needed_if(setup.is_some(), RULES_OF_SETUP))
     }
 }

@@ -4,7 +4,10 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::SecretName;
 
-use crate::model::AgentSpec;
+use crate::{
+    model::AgentSpec,
+    rules::{RULES_OF_BOTS, RULES_OF_GUESTS},
+};
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +26,12 @@ pub struct Bot {
     pub guest_messages_per_day: u32,
     /// Seconds after its last message at which a conversation is erased; 0 for never.
     pub forget_after_s: u64,
+    /// Name of a time zone; empty for that of the node.
+    pub time_zone: String,
+    /// Most tokens of earlier turns that the model gets; 0 for no limit.
+    pub history_tokens: u32,
+    /// Model for voice notes, as `route/model`; empty for none.
+    pub transcription: String,
     /// Accounts, sorted by the names of their chat services.
     pub channels: Vec<(String, BotChannel)>,
 }
@@ -59,11 +68,18 @@ pub struct BotChannel {
 }
 
 impl Bot {
+    /// Returns the first version of the rules that stores these settings.
+    pub fn min_rules(&self) -> u32 {
+        let is_older =
+            self.time_zone.is_empty() && self.history_tokens == 0 && self.transcription.is_empty();
+        if is_older { RULES_OF_BOTS } else { RULES_OF_GUESTS }
+    }
+
     /// Returns whether the gateway offers tools to the model when somebody writes on a channel.
     pub fn has_tools(&self) -> bool {
         // Runtimes define the abilities, so an unknown one counts as a tool.
         let is_tool = |ability: &String| !matches!(ability.as_str(), "commands" | "models");
-        self.audience == Audience::Me || self.allow.iter().any(is_tool)
+        self.audience == Audience::Me || !self.skills.is_empty() || self.allow.iter().any(is_tool)
     }
 
     /// Returns the audiences that the owner may choose, because they give nobody more abilities.

@@ -10,7 +10,7 @@ use crate::{
     model::AgentSpec,
     rules::{
         RULES_OF_ALLOWED_HOSTS, RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS,
-        RULES_OF_CLAIMS, RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES,
+        RULES_OF_CLAIMS, RULES_OF_GUESTS, RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES,
         RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, needed_if,
     },
 };
@@ -95,10 +95,16 @@ impl Models {
             .max(needed_if(self.names_hosts(), RULES_OF_ALLOWED_HOSTS))
             .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
             .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
+            .max(needed_if(self.names_providers(), RULES_OF_GUESTS))
             .max(needed_if(self.plain_routes().next().is_some(), RULES_OF_PLAIN_ROUTES))
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
             .max(needed_if(self.repeats_chats.is_some(), RULES_OF_CHAT_REPEATS))
             .max(needed_if(!self.currency.is_empty() || !self.contact.is_empty(), RULES_OF_HOSTING))
+    }
+
+    /// Returns whether a route states its provider.
+    pub fn names_providers(&self) -> bool {
+        self.routes.values().any(|route| !route.options.provider.is_empty())
     }
 
     /// Returns whether a route has an optional setting.

@@ -31,6 +31,8 @@ pub struct RouteOptions {
     pub allow: Vec<String>,
     /// User with whom a plain route sends its key as the password of a Basic login.
     pub user: String,
+    /// Name of the provider behind the address.
+    pub provider: String,
 }
 
 impl RouteOptions {

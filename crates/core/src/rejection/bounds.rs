@@ -53,7 +53,7 @@ pub enum FleetRejection {
 
 impl FleetRejection {
     /// Returns this refusal for a fleet.
-    pub(crate) fn of(self, fleet: &FleetName) -> Rejection {
+    pub fn of(self, fleet: &FleetName) -> Rejection {
         Rejection::Fleet(fleet.clone(), self)
     }
 

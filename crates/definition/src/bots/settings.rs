@@ -121,7 +121,8 @@ fn add_defaults(config: &mut Value, defaults: &Value) {
 
 impl Values {
     pub(super) fn add(&mut self, case: &Case, bot: &Bot, home: &str) -> Result<(), String> {
-        let mut variables = Variables::default().with("home", home);
+        let mut variables =
+            Variables::default().with("home", home).with("time_zone", &bot.time_zone);
         let mut me: &[String] = &[];
         if let Some((name, channel)) =
             case.channel.as_ref().and_then(|it| bot.channels.get_key_value(it))
@@ -150,6 +151,11 @@ fn for_tuning(bot: &Bot) -> String {
     });
     if bot.forget_after_s > 0 {
         all["forget_after_s"] = bot.forget_after_s.into();
+    }
+    for (key, text) in [("time_zone", &bot.time_zone), ("transcription", &bot.transcription)] {
+        if !text.is_empty() {
+            all[key] = text.as_str().into();
+        }
     }
     all.to_string()
 }

@@ -46,7 +46,7 @@ struct ChannelKeys {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Case {
     pub(super) channel: Option<String>,
-    /// Key that the channel states; without a channel, `persona` or `skills`.
+    /// Key that the channel states; without a channel, a key of the bot, such as `skills`.
     has: Option<String>,
     lacks: Option<String>,
     audience: Vec<String>,
@@ -78,6 +78,8 @@ impl Case {
         let has = |key: &str| match key {
             "persona" => !bot.persona.is_empty(),
             "skills" => bot.skills.is_some(),
+            "time_zone" => !bot.time_zone.is_empty(),
+            "transcription" => !bot.transcription.is_empty(),
             _ => channel.is_some_and(|it| it.stated().any(|(stated, _)| stated == key)),
         };
         let is_allowed = |name: &String| !bot.has_guests() || bot.allow.contains(name);
@@ -153,7 +155,10 @@ impl BotTable {
         check_known(&case.audience, ["me", "invited", "everyone"])?;
         check_known(case.allowed.iter().chain(&case.denied), &self.allow)?;
         let keys = case.channel.iter().flat_map(|name| self.channels[name].all());
-        check_known(case.has.iter().chain(&case.lacks), keys.chain(["persona", "skills"]))?;
+        check_known(
+            case.has.iter().chain(&case.lacks),
+            keys.chain(["persona", "skills", "time_zone", "transcription"]),
+        )?;
         case.files.keys().try_for_each(|path| check_path(path))?;
         let channel = BotChannel {
             token: "sample".into(),

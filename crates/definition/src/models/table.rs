@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fleet_proto::{convert::models::api_name, host::Assignment, v1::ModelProperties};
+use fleet_proto::{convert::models::api_name, host::Assignment, providers, v1::ModelProperties};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -12,12 +12,8 @@ use super::{
 };
 use crate::{config_merge, directives::Directives, launch_plan::overlay, template::Variables};
 
-/// Each format, with the host of the format's maker.
-const MAKERS: [(&str, &str); 3] = [
-    ("openai", "api.openai.com"),
-    ("anthropic", "api.anthropic.com"),
-    ("gemini", "generativelanguage.googleapis.com"),
-];
+/// Number of the formats for models.
+const FORMATS: usize = 3;
 /// The key with which an owner states properties.
 const KEY: &str = "fleet-cluster.model";
 
@@ -68,6 +64,8 @@ struct Case {
     bot: Option<bool>,
     /// Names of models, of which one must match.
     models: Vec<String>,
+    /// Names of providers, of which one must stand behind the route.
+    providers: Vec<String>,
     /// Parts of a configuration, of which the owner must have stated none.
     unless: Vec<Value>,
     defaults: Value,
@@ -93,12 +91,6 @@ fn matches(pattern: &str, model: &str) -> bool {
 fn contains(config: &Value, part: &Value) -> bool {
     let has = |(key, part): (&String, &Value)| config.get(key).is_some_and(|it| contains(it, part));
     part.as_object().map_or(config == part, |part| part.iter().all(has))
-}
-
-fn is_maker(format: &str, url: &str) -> bool {
-    let url: String = url.to_lowercase();
-    let host: Option<&str> = url.strip_prefix("https://").and_then(|it| it.split('/').next());
-    host.is_some_and(|host| MAKERS.contains(&(format, host.trim_end_matches(":443"))))
 }
 
 /// Fills in keys and values. Leaves out unknown properties, and tables that have nothing else.
@@ -137,7 +129,7 @@ impl ModelTable {
         let mut sample: Assignment = Assignment::default();
         sample.spec.get_or_insert_default().model = "route/model".into();
         for format in self.apis.keys() {
-            let is_known: bool = (1..).take(MAKERS.len()).any(|number: i32| {
+            let is_known: bool = (1..).take(FORMATS).any(|number: i32| {
                 sample.model_api = number;
                 api_name(sample.model_api()) == format
             });
@@ -194,16 +186,18 @@ impl ModelTable {
             |own| vec![own],
         );
         let properties: Properties = found.iter().fold(Properties::default(), |a, b| a.or(b.0));
+        let provider = providers::at(&assignment.model_provider_url);
+        let provider = provider.filter(|_| stated.native != Some(false)).unwrap_or_default();
         let variables: Variables = properties
             .add_to(variables.clone())
             .with("model_api", self.api(format, &url)?)
             .with("model_maker", self.maker(format))
             .with("model_url", url)
+            .with("model_provider", provider)
             .with("model_url_reference", "${FLEET_MODEL_URL}")
             .with("model_key", entry_key(assignment))
             .with("model", &name);
-        let is_native: bool =
-            stated.native.unwrap_or_else(|| is_maker(format, &assignment.model_provider_url));
+        let is_native: bool = stated.native.unwrap_or(provider == format);
         let is_listed: bool = listed == Some(properties) && bare == name;
         let is_bot = assignment.spec.as_ref().is_some_and(|spec| spec.bot.is_some());
         let mut cases: Vec<&Case> = Vec::new();
@@ -214,6 +208,7 @@ impl ModelTable {
                 && case.native.is_none_or(|it| it == is_native)
                 && case.listed.is_none_or(|it| it == is_listed)
                 && case.bot.is_none_or(|it| it == is_bot)
+                && (case.providers.is_empty() || case.providers.iter().any(|it| it == provider))
                 && (case.models.is_empty() || case.models.iter().any(|it| matches(it, bare)))
                 && !unless.iter().any(|part| contains(&config, part));
             cases.extend(applies.then_some(case));

@@ -156,3 +156,17 @@ fn invalid_properties_are_refused_by_name() {
     let stated = stating(&json!({"images": true}));
     assert!(!runtimes.takes_live(&"openclaw".parse().unwrap(), &json!({}), &stated));
 }
+
+#[test]
+fn both_gateways_learn_the_provider_behind_a_route() {
+    for name in ["gemini", "openrouter", "mistral", "groq", "deepseek"] {
+        let url = fleet_proto::providers::url_of(name).unwrap();
+        let of_nanobot =
+            |own| written("nanobot", url, "m", &own).0["agents"]["defaults"]["provider"].clone();
+        assert_eq!(of_nanobot(json!({})), name);
+        assert_eq!(of_nanobot(json!({"providers": {"custom": {"extraBody": {}}}})), "custom");
+        assert_eq!(of_nanobot(stating(&json!({"native": false}))), "custom");
+        let (config, _) = written("openclaw", url, "m", &json!({}));
+        assert_eq!(config["models"]["providers"]["fleet"]["headers"]["x-fleet-provider"], name);
+    }
+}

@@ -86,6 +86,8 @@ pub(super) struct Attempt {
     /// True for an answer of server-sent events.
     has_events: bool,
     has_ended: bool,
+    /// True if a refusal has counted already, so that one message does not look like many.
+    pub(super) is_repeat: bool,
 }
 
 impl Drop for Attempt {
@@ -114,11 +116,14 @@ impl Attempt {
             held: Vec::new(),
             has_events: false,
             has_ended: false,
+            is_repeat: false,
         }
     }
 
     fn note(&mut self, fault: &Fault) {
-        if let Some(failures) = self.failures.take() {
+        if let Some(failures) = self.failures.take()
+            && !(self.is_repeat && fault.cause == Cause::Request)
+        {
             failures.note_fault(&self.subject, fault);
         }
     }

@@ -3,6 +3,7 @@
 //! # Guarantees
 //! - The provider's key reaches no agent, neither in an answer nor in an error.
 //! - A call reaches each of its targets at most once, and only while the agent has a lease.
+//!   Only a shorter form of a bot's refused request reaches them again.
 //! - A call that has begun is finished, even if it spends the rest of a budget.
 
 use std::{
@@ -33,9 +34,12 @@ use super::{
     failures::Failures,
     fallback::Admitted,
     formats::{self, Call, Kind},
+    gateway_trial::GatewayTrials,
     guest_share,
+    history::History,
     plain::{self, LogLine},
     request::Facts,
+    shutdowns::Shutdowns,
     target::Target,
     upstream::Upstream,
 };
@@ -63,6 +67,8 @@ pub struct Entry {
     pub(super) failures: Arc<Failures>,
     pub(super) upstream: Upstream,
     pub(super) budgets: Arc<Budgets>,
+    pub(super) gateway_trials: GatewayTrials,
+    pub(super) shutdowns: Shutdowns,
     buffers: Buffers,
     open_calls: Arc<Mutex<BTreeMap<AgentId, usize>>>,
 }
@@ -127,6 +133,15 @@ fn routes_of<'a>(all: &'a SetRoutesRequest, agent: &AgentId) -> Option<&'a Fleet
     all.fleets.get(agent.fleet.as_str()).filter(|it| it.agents.contains_key(agent.agent.as_str()))
 }
 
+/// Returns a bot's request without its oldest turns; none if the request fits the limit.
+fn limited(body: &[u8], history_tokens: u32) -> Result<Option<Bytes>, Refusal> {
+    let Some(mut history) = (history_tokens > 0).then(|| History::read(body)).flatten() else {
+        return Ok(None);
+    };
+    history.require_whole()?;
+    Ok(history.limit(history_tokens.into()).then(|| history.body()))
+}
+
 /// Reads a request, and refuses a request that would escape the count or the allowed models.
 fn examine(
     target: &Target<'_>,
@@ -160,6 +175,8 @@ impl Entry {
             backend: backend.clone(),
             budgets: Budgets::new(counters.clone(), routes.subscribe()),
             failures: Arc::new(Failures::new(routes.subscribe(), data.join("failed-calls"))),
+            gateway_trials: GatewayTrials::default(),
+            shutdowns: Shutdowns::default(),
             buffers: Buffers::new(),
             routes,
             counters,
@@ -259,7 +276,12 @@ impl Entry {
             )));
         };
         called.subject.is_conversation = call.kind == Kind::Conversation;
-        let body: Bytes = self.buffers.read(&agent.fleet, body).await?;
+        let bot = fleet.and_then(|it| it.bots.get(agent.agent.as_str()));
+        let history_tokens = bot.filter(|_| called.subject.is_conversation);
+        let whole: Bytes = self.buffers.read(&agent.fleet, body).await?;
+        // These bytes keep the memory reserved for their shorter copies.
+        let _reserved = history_tokens.map(|_| whole.clone());
+        let body = limited(&whole, *history_tokens.unwrap_or(&0))?.unwrap_or(whole);
         let facts: Facts = examine(&called, head, &call, &body)
             .inspect_err(|refusal| self.failures.note_refusal(&called.subject, refusal.code))?;
         called.subject.model.clone_from(&facts.model);
@@ -281,8 +303,11 @@ impl Entry {
                 !it.subject.is_fallback || permit.allows(&it.subject.route, &it.subject.model)
             });
         }
-        let admitted: Admitted<'_> = Admitted { head, call, facts, body, permit };
-        let response: Response<Body> = admitted.pass(self, &targets).await;
+        let mut admitted = Admitted { head, call, facts, body, permit, is_repeat: false };
+        let response = match history_tokens {
+            Some(_) => admitted.pass_turn(self, &targets).await,
+            None => admitted.pass(self, &targets).await.unwrap_or_else(|failed| *failed.response),
+        };
         Ok(open.hold(response))
     }
 
@@ -328,7 +353,7 @@ impl Entry {
     }
 
     /// Answers a request. `close` ends the connection that carries the request.
-    pub(super) async fn answer(
+    pub async fn answer(
         &self,
         request: Request<Incoming>,
         close: &CancellationToken,

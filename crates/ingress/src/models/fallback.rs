@@ -12,6 +12,8 @@ use super::{
     budgets::Permit,
     faults::{Cause, Fault},
     formats::Call,
+    gateway_trial::is_second_turn,
+    history::History,
     meter::Meter,
     request::Facts,
     target::Target,
@@ -32,6 +34,8 @@ pub(super) struct Admitted<'a> {
     pub(super) body: Bytes,
     /// The call's share of the budgets; none for a call that costs no tokens.
     pub(super) permit: Option<Arc<Permit>>,
+    /// True if the targets have refused a longer form of the request.
+    pub(super) is_repeat: bool,
 }
 
 impl Admitted<'_> {
@@ -68,8 +72,9 @@ impl Admitted<'_> {
             None => Meter::free(&target.subject.agent, route),
         };
         // Free calls say nothing about health, because they also succeed with an empty account.
-        let attempt: Attempt =
+        let mut attempt: Attempt =
             Attempt::new(target, meter, self.permit.is_some().then(|| entry.failures.clone()));
+        attempt.is_repeat = self.is_repeat;
         if is_last {
             request.extensions_mut().insert(LastTarget);
         }
@@ -81,10 +86,14 @@ impl Admitted<'_> {
     ///
     /// Every refusal leads to the next target, because proxies answer a wrong key or an unknown
     /// model like an invalid request. A setting of the cluster turns that off.
-    pub(super) async fn pass(mut self, entry: &Entry, targets: &[Target<'_>]) -> Response<Body> {
+    pub(super) async fn pass(
+        &mut self,
+        entry: &Entry,
+        targets: &[Target<'_>],
+    ) -> Result<Response<Body>, Failed> {
         let mut queue: VecDeque<(&Target<'_>, bool)> =
             targets.iter().map(|it| (it, false)).collect();
-        let mut error: Option<Box<Response<Body>>> = None;
+        let mut error: Option<Failed> = None;
         let ends_at_refusal =
             entry.routes.borrow().as_ref().is_some_and(|it| it.refusals_skip_fallbacks);
         let mut refusing: Vec<&Target<'_>> = Vec::new();
@@ -97,33 +106,74 @@ impl Admitted<'_> {
                 queue.push_back((target, true));
                 continue;
             }
-            let Failed { cause, response } =
-                match self.attempt(entry, target, queue.is_empty()).await {
-                    Ok(response) => {
-                        // An error inside the last target's answer proves nothing about the others.
-                        if self.permit.is_some()
-                            && response.extensions().get::<InnerError>().is_none()
-                        {
-                            for target in refusing {
-                                entry.failures.blame_route(&target.subject);
-                            }
+            let failed = match self.attempt(entry, target, queue.is_empty()).await {
+                Ok(response) => {
+                    // An error inside the last target's answer proves nothing about the others.
+                    if self.permit.is_some() && response.extensions().get::<InnerError>().is_none()
+                    {
+                        for target in refusing {
+                            entry.failures.blame_route(&target.subject);
                         }
-                        return response;
                     }
-                    Err(failed) => failed,
-                };
-            match cause {
+                    return Ok(response);
+                }
+                Err(failed) => failed,
+            };
+            match failed.cause {
                 // The agent needs this error to repeat the call without the reference. A fallback
                 // would keep the conversation for good, or ignore the reference and its history.
-                Cause::Reference => return *response,
-                Cause::Request if ends_at_refusal => return *response,
+                Cause::Reference => return Err(failed),
+                Cause::Request if ends_at_refusal => return Err(failed),
                 Cause::Request => refusing.push(target),
                 _ => {}
             }
             if !target.subject.is_fallback {
-                error = Some(response);
+                error = Some(failed);
             }
         }
-        error.map_or_else(|| Refusal::neutral().into_response(), |it| *it)
+        Err(error.unwrap_or_else(|| Failed::new(Cause::Provider, Refusal::neutral())))
+    }
+
+    /// Passes the turn of a bot on, and repeats a refused turn with less of its history.
+    pub(super) async fn pass_turn(
+        &mut self,
+        entry: &Entry,
+        targets: &[Target<'_>],
+    ) -> Response<Body> {
+        let first = self.body.clone();
+        let mut history = None;
+        loop {
+            let failed = match self.pass(entry, targets).await {
+                Ok(response) => {
+                    entry.shutdowns.watch(&targets[0]);
+                    return response;
+                }
+                Err(failed) if is_second_turn(&first) => return *failed.response,
+                // OpenRouter refuses a photo as if the model were missing, and llama.cpp with 500.
+                Err(failed) if failed.cause == Cause::Request || self.may_refuse_media(&failed) => {
+                    failed
+                }
+                Err(failed) => return *failed.response,
+            };
+            let history = history.get_or_insert_with(|| History::read(&first)).as_mut();
+            if let Some(Err(refusal)) = history.as_ref().map(|it| it.require_whole()) {
+                return refusal.into_response();
+            }
+            let Some(body) = history.and_then(|it| it.shorten().then(|| it.body())) else {
+                return *failed.response;
+            };
+            let Ok(facts) = Facts::of(self.call.path, &self.head.headers, &body) else {
+                return *failed.response;
+            };
+            self.facts = facts;
+            self.body = body;
+            self.is_repeat = true;
+        }
+    }
+
+    fn may_refuse_media(&self, failed: &Failed) -> bool {
+        let is_vague = failed.cause == Cause::Model
+            || failed.response.status() == StatusCode::INTERNAL_SERVER_ERROR;
+        is_vague && self.facts.input.media > 0 && !self.is_repeat
     }
 }

@@ -18,6 +18,8 @@
 //! - `plain.rs` serves the routes to other APIs, below `/routes/`.
 //! - `service.rs` receives the routes from the leader.
 //! - `trial.rs` tries a key and a model with a short call of its own.
+//! - `gateway_trial.rs` then lets a bot take two turns.
+//! - `history.rs` shortens the requests of bots, and `shutdowns.rs` asks when their models end.
 //!
 //! This folder may import `http_api` and the folders before it.
 
@@ -33,7 +35,9 @@ mod fallback;
 mod faults;
 mod figures;
 mod formats;
+mod gateway_trial;
 mod guest_share;
+mod history;
 mod listener;
 mod mask;
 mod meter;
@@ -42,6 +46,7 @@ mod reached;
 mod request;
 mod scanner;
 mod service;
+mod shutdowns;
 mod target;
 mod trial;
 mod upstream;

@@ -52,6 +52,7 @@ impl ModelEntryService for Entry {
         Ok(Response::new(ReadCountersResponse {
             problem,
             failing_routes: self.failures.failing(),
+            shutdown_dates: self.shutdowns.dates(),
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)
         }))

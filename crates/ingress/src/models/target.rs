@@ -33,6 +33,9 @@ pub(super) fn fingerprint(fleet: &FleetRoutes, name: &str) -> u64 {
         if !route.user.is_empty() {
             route.user.hash(&mut hasher);
         }
+        if !route.provider.is_empty() {
+            route.provider.hash(&mut hasher);
+        }
         secrets_of(route).for_each(|secret| value_of(fleet, name, secret).hash(&mut hasher));
     }
     hasher.finish()

@@ -208,10 +208,14 @@ impl Trial<'_> {
 impl Entry {
     /// Carries out a trial for the leader; none if the request lacks its route.
     pub(super) async fn try_route(&self, request: TryModelRequest) -> Option<ModelTrial> {
-        let TryModelRequest { fleet, route, agent, model, is_bot, has_tools } = request;
+        let TryModelRequest { fleet, route, agent, model, is_bot, has_tools, gateway } = request;
         let fleet = fleet?;
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
+        if let Some(trial) = gateway {
+            let route = target.subject.fingerprint;
+            return Some(self.gateway_trials.run(&*self.backend, payer?, trial, route).await);
+        }
         target.subject.model.clone_from(&model);
         target.subject.is_conversation = true;
         let trial = Trial { target, upstream: Some(&self.upstream), has_tools };
@@ -225,6 +229,9 @@ impl Entry {
         if let Ok(counts) = &result {
             let prices = parse_prices(&fleet.prices).unwrap_or_default();
             self.counters.add(&agent, &route, &model, counts.priced(prices.of(&route, &model)));
+            if is_bot {
+                self.shutdowns.watch(&trial.target);
+            }
         }
         // The model of another agent may be one for images or embeddings.
         if is_bot || matches!(verdict.state(), State::Answered | State::KeyRefused) {

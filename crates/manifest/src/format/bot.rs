@@ -39,6 +39,12 @@ pub(crate) struct BotEntry {
     #[serde(skip_serializing_if = "is_default")]
     forget_after: u64,
     #[serde(skip_serializing_if = "is_default")]
+    time_zone: String,
+    #[serde(skip_serializing_if = "is_default")]
+    history_tokens: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    transcription: String,
+    #[serde(skip_serializing_if = "is_default")]
     channels: BTreeMap<String, ChannelEntry>,
     /// Keys whose values in the manifest apply only to a new bot.
     #[serde(deserialize_with = "owner_keys", skip_serializing)]
@@ -226,6 +232,9 @@ impl BotEntry {
             allow,
             guest_messages_per_day: self.guest_messages_per_day.unwrap_or_default(),
             forget_after_s: self.forget_after,
+            time_zone: self.time_zone.clone(),
+            history_tokens: self.history_tokens,
+            transcription: self.transcription.clone(),
             channels: channels.into_iter().map(channel).collect(),
         })
     }
@@ -250,6 +259,9 @@ impl From<Bot> for BotEntry {
             leave_to_owner: Vec::new(),
             guest_messages_per_day: stated(bot.guest_messages_per_day),
             forget_after: bot.forget_after_s,
+            time_zone: bot.time_zone,
+            history_tokens: bot.history_tokens,
+            transcription: bot.transcription,
             channels: bot.channels.into_iter().map(channel).collect(),
         }
     }

@@ -65,6 +65,8 @@ pub struct Route {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     agent: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
+    provider: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     secret: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     fallback: Vec<String>,
@@ -115,6 +117,7 @@ impl From<Route> for v1::ModelRoute {
             proxy_secret: trimmed(route.proxy_secret),
             allow: route.allow.iter().map(trimmed).collect(),
             user: trimmed(route.user),
+            provider: route.provider.trim().to_lowercase(),
         }
     }
 }
@@ -138,6 +141,7 @@ impl From<v1::ModelRoute> for Route {
             proxy_secret: route.proxy_secret,
             allow: route.allow,
             user: route.user,
+            provider: route.provider,
         }
     }
 }
@@ -148,6 +152,7 @@ fn pairs(route: &v1::ModelRoute) -> String {
         ("api", api_name(route.api()).into()),
         ("url", route.url.clone()),
         ("agent", route.target_agent.clone()),
+        ("provider", route.provider.clone()),
         ("secret", route.secret.clone()),
         ("key_header", route.key_header.clone()),
         ("proxy", route.proxy.clone()),

@@ -19,6 +19,9 @@ const DEFAULT_GUEST_MESSAGES: u32 = 100;
 /// From an hour to a hundred years. The minimum catches a number of days without its unit.
 const FORGET_AFTER_S: std::ops::RangeInclusive<u64> = 3_600..=100 * 365 * 86_400;
 
+/// The minimum catches a number of messages.
+const HISTORY_TOKENS: std::ops::RangeInclusive<u32> = 500..=10_000_000;
+
 impl v1::Bot {
     /// Returns whether people beside the owner may write to the bot.
     pub fn has_guests(&self) -> bool {
@@ -125,6 +128,9 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         audience: show_audience(bot.audience).into(),
         apology: bot.apology.clone(),
         allow: bot.allow.clone(),
+        time_zone: bot.time_zone.clone(),
+        history_tokens: bot.history_tokens,
+        transcription: bot.transcription.clone(),
         guest_messages_per_day: bot.guest_messages_per_day,
         forget_after_s: bot.forget_after_s,
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
@@ -227,6 +233,11 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         let why = format!("is {seconds} s: use a time from 1 hour to 100 years, like 30d");
         return Err(invalid("forget_after_s", why));
     }
+    let history_tokens = bot.history_tokens;
+    if history_tokens != 0 && !HISTORY_TOKENS.contains(&history_tokens) {
+        let why = format!("is {history_tokens}: use 500 to 10,000,000 tokens, like 6000");
+        return Err(invalid("history_tokens", why));
+    }
     check_count("channels", bot.channels.len(), BOT_ENTRIES_MAX, "entries")?;
     let channels = bot.channels.iter().map(|(name, channel)| parse_channel(name, channel));
     Ok(Bot {
@@ -237,6 +248,9 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         allow: parse_words("allow", &bot.allow, BOT_ENTRIES_MAX)?,
         guest_messages_per_day: bot.guest_messages_per_day,
         forget_after_s: bot.forget_after_s,
+        time_zone: parse_word("time_zone", &bot.time_zone)?,
+        history_tokens,
+        transcription: parse_word("transcription", &bot.transcription)?,
         channels: channels.collect::<Result<_, _>>()?,
     })
 }

@@ -19,7 +19,7 @@ use tonic::{
 };
 
 use super::models::{api_name, url_mistake};
-use crate::{error::invalid_field, request_rule::RequestRule, v1};
+use crate::{error::invalid_field, providers, request_rule::RequestRule, v1};
 
 /// Headers that describe one connection or the framing of a body. Only the node sets them.
 pub const TRANSPORT_HEADERS: [&str; 12] = [
@@ -60,6 +60,7 @@ pub(super) fn show(options: &RouteOptions) -> v1::ModelRoute {
         proxy: options.proxy,
         allow: options.allow,
         user: options.user,
+        provider: options.provider,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
         ..v1::ModelRoute::default()
     }
@@ -184,6 +185,17 @@ fn check_connection(route: &v1::ModelRoute) -> Result<(), Mistake> {
     require(is_valid, "proxy", why)
 }
 
+fn check_provider(route: &v1::ModelRoute) -> Result<(), Mistake> {
+    let name = &route.provider;
+    if name.is_empty() {
+        return Ok(());
+    }
+    let why = format!("\"{name:.40}\" is unknown: leave it out, or use {}", providers::names());
+    require(providers::url_of(name).is_some(), "provider", why)?;
+    let why = format!("{name} has no format {}: correct `api`", api_name(route.api()));
+    require(providers::speaks(name, route.api()), "provider", why)
+}
+
 fn secret_name(key: &'static str, name: &str) -> Result<SecretName, Mistake> {
     let why: &str = "has no name of a secret: store the value with `fleet-cluster secret set \
                      FLEET/NAME`, and write NAME here";
@@ -195,6 +207,7 @@ fn read(route: &v1::ModelRoute) -> Result<RouteOptions, Mistake> {
     check_plain(route)?;
     check_pairs(route)?;
     check_connection(route)?;
+    check_provider(route)?;
     let route: v1::ModelRoute = route.clone();
     let secret_headers = route.secret_headers.into_iter();
     let proxy_secret: Option<String> = Some(route.proxy_secret).filter(|it| !it.is_empty());
@@ -212,6 +225,7 @@ fn read(route: &v1::ModelRoute) -> Result<RouteOptions, Mistake> {
         proxy: route.proxy,
         allow: route.allow,
         user: route.user,
+        provider: route.provider,
         proxy_secret: proxy_secret.map(|it| secret_name("proxy_secret", &it)).transpose()?,
     })
 }

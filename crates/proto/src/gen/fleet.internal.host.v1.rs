@@ -106,6 +106,9 @@ pub struct FleetRoutes {
     /// Sum of the reservations of the other nodes for this fleet.
     #[prost(message, optional, tag = "31")]
     pub reserved_elsewhere: ::core::option::Option<Reserved>,
+    /// The `history_tokens` of the bots among `agents`, by name. Every bot has an entry.
+    #[prost(btree_map = "string, uint32", tag = "40")]
+    pub bots: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u32>,
 }
 impl ::prost::Name for FleetRoutes {
     const NAME: &'static str = "FleetRoutes";
@@ -215,6 +218,12 @@ pub struct ReadCountersResponse {
         ::prost::alloc::string::String,
         Reserved,
     >,
+    /// Days on which providers shut the models of bots down, as YYYY-MM-DD by "fleet/route/model".
+    #[prost(btree_map = "string, string", tag = "40")]
+    pub shutdown_dates: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ReadCountersResponse {
     const NAME: &'static str = "ReadCountersResponse";
@@ -296,6 +305,9 @@ pub struct TryModelRequest {
     /// True if the bot offers tools to its model, which some models refuse.
     #[prost(bool, tag = "6")]
     pub has_tools: bool,
+    /// If set, the node talks to the gateway of `agent`, and makes no call of its own.
+    #[prost(message, optional, tag = "7")]
+    pub gateway: ::core::option::Option<GatewayTrial>,
 }
 impl ::prost::Name for TryModelRequest {
     const NAME: &'static str = "TryModelRequest";
@@ -322,6 +334,29 @@ impl ::prost::Name for TryModelResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.TryModelResponse".into()
+    }
+}
+/// A short conversation with a bot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GatewayTrial {
+    /// User id of the bot, which differs from that of an earlier bot with the same name.
+    #[prost(uint32, tag = "1")]
+    pub uid: u32,
+    /// Revision of the definition with which the bot runs.
+    #[prost(uint64, tag = "2")]
+    pub definition: u64,
+    /// The reply that stands for a failure.
+    #[prost(string, tag = "3")]
+    pub apology: ::prost::alloc::string::String,
+}
+impl ::prost::Name for GatewayTrial {
+    const NAME: &'static str = "GatewayTrial";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GatewayTrial".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GatewayTrial".into()
     }
 }
 /// Generated client implementations.

@@ -2231,6 +2231,15 @@ pub struct Bot {
     /// Seconds after its last message at which a conversation is erased; 0 for never.
     #[prost(uint64, tag = "8")]
     pub forget_after_s: u64,
+    /// Since rules 12, like the next two.
+    #[prost(string, tag = "9")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// 0 for no limit.
+    #[prost(uint32, tag = "10")]
+    pub history_tokens: u32,
+    /// As "route/model".
+    #[prost(string, tag = "11")]
+    pub transcription: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Bot {
     const NAME: &'static str = "Bot";
@@ -3739,6 +3748,9 @@ pub struct RouteOptions {
     /// User of a Basic login; empty for none.
     #[prost(string, tag = "12")]
     pub user: ::prost::alloc::string::String,
+    /// Since rules 12.
+    #[prost(string, tag = "30")]
+    pub provider: ::prost::alloc::string::String,
 }
 impl ::prost::Name for RouteOptions {
     const NAME: &'static str = "RouteOptions";

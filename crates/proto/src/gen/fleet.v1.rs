@@ -70,6 +70,10 @@ pub struct ModelRoute {
     /// For API_HTTP: a user name, with which the node sends the key as the password of a Basic login.
     #[prost(string, tag = "21")]
     pub user: ::prost::alloc::string::String,
+    /// The provider behind the address, like "mistral". Gateways then speak to the route as to that provider, also if the
+    /// route has fallbacks. Empty to judge by `url`.
+    #[prost(string, tag = "22")]
+    pub provider: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ModelRoute`.
 pub mod model_route {
@@ -2434,6 +2438,15 @@ pub struct Bot {
     /// Seconds after its last message at which the bot erases a conversation: at least 3,600. 0 for never.
     #[prost(uint64, tag = "8")]
     pub forget_after_s: u64,
+    /// Time zone in which the model reads the time of each message, like "Europe/Madrid". Empty for that of the node.
+    #[prost(string, tag = "9")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// Most tokens of earlier turns that the model gets with a message: at least 500. 0 for no limit.
+    #[prost(uint32, tag = "10")]
+    pub history_tokens: u32,
+    /// Model that turns voice notes into text, as "{route}/{model}". The route must have the format OPENAI.
+    #[prost(string, tag = "11")]
+    pub transcription: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Bot`.
 pub mod bot {
@@ -4935,8 +4948,41 @@ impl ::prost::Name for AgentCondition {
         "/fleet.v1.AgentCondition".into()
     }
 }
+/// The messages that one channel has received since its gateway started. Each is answered, left, or still waiting.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct MessageCounts {
+    /// Number of all messages.
+    #[prost(uint32, tag = "1")]
+    pub received: u32,
+    /// Number of messages for which the bot has written an answer.
+    #[prost(uint32, tag = "2")]
+    pub answered: u32,
+    /// Numbers of the messages without an answer, by reason, like "blocked" or "unexplained".
+    #[prost(btree_map = "string, uint32", tag = "3")]
+    pub left: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u32>,
+    /// Number of chats whose last message, within an hour, has vanished for no known reason.
+    #[prost(uint32, tag = "4")]
+    pub unexplained_chats: u32,
+    /// Number of chats that have got three apologies in a row, the last within an hour.
+    #[prost(uint32, tag = "5")]
+    pub apology_chats: u32,
+    /// Number of chats in which the service has refused an answer within an hour, and after it last accepted one.
+    #[prost(uint32, tag = "6")]
+    pub refused_chats: u32,
+}
+impl ::prost::Name for MessageCounts {
+    const NAME: &'static str = "MessageCounts";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.MessageCounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.MessageCounts".into()
+    }
+}
 /// The answers that a gateway owes on one channel. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct ChannelDelivery {
     /// True if the gateway keeps each message until the chat service has accepted the answer.
@@ -4964,6 +5010,9 @@ pub struct ChannelDelivery {
     /// True if the service rejects the channel's password or token.
     #[prost(bool, tag = "8")]
     pub login_refused: bool,
+    /// The fates of a bot's messages. Absent if the gateway does not count them.
+    #[prost(message, optional, tag = "9")]
+    pub counts: ::core::option::Option<MessageCounts>,
 }
 /// Nested message and enum types in `ChannelDelivery`.
 pub mod channel_delivery {
@@ -5158,7 +5207,7 @@ impl ::prost::Name for MissingTuning {
     }
 }
 /// An agent's connection to a chat service. The server sets all fields.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct ChannelStatus {
     /// Name of the channel, such as "telegram", or "telegram/sales" for a further account.

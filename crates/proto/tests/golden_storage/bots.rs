@@ -24,8 +24,9 @@ fn draft(audience: Audience) -> AgentDraft {
         apology: "sorry".into(),
         allow: vec!["web".into()],
         guest_messages_per_day: 7,
-        forget_after_s: 0,
+
         channels: vec![("slack".into(), channel)],
+        ..Bot::default()
     };
     let spec = AgentSpec { bot: Some(Box::new(bot)), ..spec() };
     AgentDraft { name: agent().agent, spec, desired: Desired::Running, node: None }
@@ -43,6 +44,17 @@ pub fn operation() -> Operation {
 pub fn forgetting() -> Operation {
     let mut draft = draft(Audience::Everyone);
     draft.spec.bot.as_mut().unwrap().forget_after_s = 86_400;
+    let admission = Admission::Unchecked;
+    Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
+}
+
+/// Creates a bot with the settings of rules 12.
+pub fn listening() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    let bot = draft.spec.bot.as_mut().unwrap();
+    bot.time_zone = "Europe/Madrid".into();
+    bot.history_tokens = 6_000;
+    bot.transcription = "main/whisper-1".into();
     let admission = Admission::Unchecked;
     Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
 }

@@ -32,3 +32,9 @@ pub fn plain_operation() -> Op {
         RouteOptions { allow: vec!["GET /*".into()], user: "git".into(), ..Default::default() };
     Op::CreateFleet(create)
 }
+
+pub fn with_provider() -> Op {
+    let Op::CreateFleet(mut create) = operation() else { unreachable!() };
+    create.models.routes.values_mut().last().unwrap().options.provider = "mistral".into();
+    Op::CreateFleet(create)
+}

@@ -8,8 +8,9 @@ use fleet_proto::{
     host::Addressee,
     resource,
     v1::{
-        ConnectionStart, Member, OpenConnectionRequest, access_service_client::AccessServiceClient,
-        open_connection_request, open_connection_response,
+        ConnectionStart, Member, OpenConnectionRequest, SendMessageRequest,
+        access_service_client::AccessServiceClient, open_connection_request,
+        open_connection_response, send_message_response,
     },
 };
 use fleet_types::{AgentId, HostPort};
@@ -80,6 +81,23 @@ impl Backend for Agents {
         host: &HostPort,
     ) -> Result<Outbound, Status> {
         self.host.open_outbound(client, host).await
+    }
+
+    async fn send_trial_message(&self, id: &AgentId, text: &str) -> Result<String, Status> {
+        let message = SendMessageRequest {
+            name: resource::agent(id),
+            text: text.into(),
+            session: "fleet-cluster-test".into(),
+            request_id: super::request_id(String::new())?,
+            ..SendMessageRequest::default()
+        };
+        let mut parts = self.host.send_message(id, message).await?;
+        while let Some(response) = parts.next().await {
+            if let Some(send_message_response::Part::Reply(reply)) = response?.part {
+                return Ok(reply);
+            }
+        }
+        Err(Status::unavailable("the agent has ended before its reply"))
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {

@@ -21,6 +21,7 @@ mod entry_sizes;
 mod every_method;
 mod fencing;
 mod grants;
+mod guests;
 mod harness;
 mod healing;
 mod health;

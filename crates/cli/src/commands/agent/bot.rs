@@ -58,6 +58,15 @@ pub struct BotOptions {
     /// Erase each conversation this long after its last message, like 30d; 0 for never
     #[arg(long, value_name = "DURATION", value_parser = crate::args::seconds)]
     forget_after: Option<u64>,
+    /// Time zone of the bot, like Europe/Madrid; '' for that of the node
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Most tokens of earlier turns that the model gets with a message; 0 for no limit
+    #[arg(long, value_name = "COUNT")]
+    history_tokens: Option<u32>,
+    /// Model that turns voice notes into text; '' for none
+    #[arg(long, value_name = "ROUTE/MODEL")]
+    transcription: Option<String>,
 }
 
 /// Options that take settings from a bot.
@@ -153,6 +162,9 @@ impl BotOptions {
         bot.audience = self.audience.map_or(bot.audience, i32::from);
         bot.apology = self.apology.unwrap_or(bot.apology);
         bot.allow.extend(self.allow);
+        bot.time_zone = self.time_zone.unwrap_or(bot.time_zone);
+        bot.history_tokens = self.history_tokens.unwrap_or(bot.history_tokens);
+        bot.transcription = self.transcription.unwrap_or(bot.transcription);
         bot.forget_after_s = self.forget_after.unwrap_or(bot.forget_after_s);
         bot.guest_messages_per_day =
             self.guest_messages_per_day.unwrap_or(bot.guest_messages_per_day);
@@ -204,7 +216,12 @@ pub fn lines(bot: &Bot) -> String {
         ("persona", beginning(&bot.persona)),
         ("skills", output::files(bot.skills.as_ref())),
         ("apology", beginning(bot.apology_in_force())),
+        ("time_zone", bot.time_zone.clone()),
+        ("transcription", bot.transcription.clone()),
     ];
+    if bot.history_tokens > 0 {
+        facts.push(("history_tokens", bot.history_tokens.to_string()));
+    }
     if bot.forget_after_s > 0 {
         facts.push(("forget_after", output::duration(bot.forget_after_s)));
     }

@@ -57,6 +57,12 @@ fn unanswered(channel: &ChannelStatus) -> Option<String> {
     ))
 }
 
+fn received(channel: &ChannelStatus) -> Option<String> {
+    let counts = channel.delivery.as_ref()?.counts.as_ref().filter(|it| it.received > 0)?;
+    let left: String = counts.left.iter().map(|(why, count)| format!(", {count} {why}")).collect();
+    Some(format!("{} on {}: {} answered{left}", counts.received, channel.name, counts.answered))
+}
+
 fn refused(channel: &ChannelStatus) -> Option<String> {
     let count = channel.delivery.as_ref().filter(|it| it.refused > 0)?.refused;
     let noun = if count == 1 { "answer" } else { "answers" };
@@ -73,12 +79,13 @@ fn without_promise(channel: &ChannelStatus) -> Option<String> {
 }
 
 /// Returns the lines for `agent get`.
-pub fn lines(agent: &Agent) -> [(&'static str, String); 4] {
+pub fn lines(agent: &Agent) -> [(&'static str, String); 5] {
     let each = |describe: fn(&ChannelStatus) -> Option<String>| {
         agent.channels.iter().filter_map(describe).collect::<Vec<_>>().join("; ")
     };
     [
         ("serving", serving(agent).unwrap_or_default()),
+        ("received", each(received)),
         ("unanswered", each(unanswered)),
         ("refused", each(refused)),
         ("no promise", each(without_promise)),

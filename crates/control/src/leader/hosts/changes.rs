@@ -12,6 +12,7 @@ use fleet_core::{
     Fleet, Key, Role, State,
     model::{ModelApi, ModelRoute, Provider, split_fallback},
 };
+use fleet_proto::providers;
 use fleet_proto::{convert::api::voter, v1::Member};
 use fleet_types::{AgentId, FleetName, NodeId, RouteName};
 use tokio::sync::{
@@ -97,17 +98,23 @@ fn add_callers(state: &State, known: &mut BTreeSet<FleetName>, keys: &mut BTreeS
 
 /// Returns the address of the provider on whose features the agents of a route can rely.
 ///
-/// Many servers of OpenAI's format know only chat completions. So such a route has no address if
-/// it may fall back to another server.
-pub(super) fn provider<'a>(fleet: &Fleet, route: &'a ModelRoute) -> Option<&'a str> {
+/// Many servers of OpenAI's format know only chat completions, and gateways use the Responses API
+/// of OpenAI and DeepSeek. So a route to these two has no address if it may fall back to another
+/// server, unless the route states its provider or `model` needs that API.
+pub(super) fn provider<'a>(fleet: &Fleet, route: &'a ModelRoute, model: &str) -> Option<&'a str> {
+    if let Some(usual) = providers::url_of(&route.options.provider) {
+        return Some(usual);
+    }
     let Provider::Url(url) = &route.provider else { return None };
     let has_same_server = |fallback: &String| {
         let name: Option<RouteName> = split_fallback(fallback).0.parse().ok();
         let other: Option<&ModelRoute> = name.and_then(|name| fleet.models.routes.get(&name));
         other.is_none_or(|other| other.provider == route.provider)
     };
-    let is_reliable: bool =
-        route.api != ModelApi::OpenAi || route.options.fallback.iter().all(has_same_server);
+    let is_reliable: bool = route.api != ModelApi::OpenAi
+        || !matches!(providers::at(url), Some("openai" | "deepseek"))
+        || providers::needs_responses(model)
+        || route.options.fallback.iter().all(has_same_server);
     is_reliable.then_some(url)
 }
 
@@ -118,7 +125,7 @@ fn providers(state: &State) -> Providers {
     let mut all: Providers = Providers::new();
     for fleet in state.fleets().values() {
         for (name, route) in &fleet.models.routes {
-            let url: Option<&str> = provider(fleet, route);
+            let url: Option<&str> = provider(fleet, route, "");
             all.extend(url.map(|url| (fleet.name.clone(), name.clone(), url.to_owned())));
         }
     }

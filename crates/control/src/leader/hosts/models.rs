@@ -104,6 +104,9 @@ impl Exchange<'_> {
             };
             (id.agent.to_string(), own)
         };
+        let of_bot = |id: &&AgentId| {
+            Some((id.agent.to_string(), state.agent(id)?.spec.bot.as_ref()?.history_tokens))
+        };
         FleetRoutes {
             allowance: Some(allowance(fleet.models.tokens_per_day, fleet.models.quota, || {
                 elsewhere(None)
@@ -112,6 +115,7 @@ impl Exchange<'_> {
             reserved_elsewhere: has_budget
                 .then(|| self.leader.meters.reserved_elsewhere(self.node(), &fleet.name)),
             agents: agents.iter().map(of_agent).collect(),
+            bots: agents.iter().filter_map(of_bot).collect(),
             ..routes_with_keys(state, fleet, &self.leader.secrets.sealing)
         }
     }
@@ -151,6 +155,7 @@ impl Exchange<'_> {
         let meters = &self.leader.meters;
         meters.note_problem(self.node(), if is_needed { answer.problem } else { String::new() });
         meters.note_failing(self.node(), answer.failing_routes);
+        meters.note_shutdowns(self.node(), answer.shutdown_dates);
         self.leader.raft.read(|state| meters.note(state, self.node(), answer.counters));
         meters.note_reserved(self.node(), answer.reserved);
         Ok(())

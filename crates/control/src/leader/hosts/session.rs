@@ -377,8 +377,11 @@ impl Session {
         let skips_test = skips_test(state, fleet, &settings.config, agent);
         let model_api =
             fleet.models.route_of(&agent.spec).map_or(0, |it| models_api(it.api).into());
-        let provider: Option<&str> =
-            fleet.models.route_of(&agent.spec).and_then(|it| super::changes::provider(fleet, it));
+        let model = agent.spec.model.split_once('/').unwrap_or_default().1;
+        let provider: Option<&str> = fleet
+            .models
+            .route_of(&agent.spec)
+            .and_then(|it| super::changes::provider(fleet, it, model));
         let may_delegate = state.may_delegate(&fleet.name);
         Some(Assignment {
             secrets,

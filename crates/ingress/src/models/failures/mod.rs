@@ -152,6 +152,7 @@ impl Run {
             _ if self.calls < FAILURES_MIN => return None,
             (Scope::Route | Scope::Model(_), _) if !is_general => return None,
             (Scope::Model(model), _) => format!(" to {model}"),
+            (Scope::Agent(_, false), _) => " besides chats, such as transcriptions,".into(),
             _ => String::new(),
         };
         Some(format!("the last {} calls{which} failed (latest: {})", self.calls, self.last_why))

@@ -21,6 +21,7 @@ pub(super) fn put(options: &RouteOptions) -> Option<wire::RouteOptions> {
         proxy: options.proxy,
         allow: options.allow,
         user: options.user,
+        provider: options.provider,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
     })
 }
@@ -43,6 +44,7 @@ pub(super) fn get(options: Option<wire::RouteOptions>) -> Result<RouteOptions> {
         proxy: options.proxy,
         allow: options.allow,
         user: options.user,
+        provider: options.provider,
         proxy_secret: proxy_secret.map(|it| parse("secret", &it)).transpose()?,
     })
 }

@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use fleet_control::leader::tasks::cron::{own_zone, zone_name};
 use fleet_proto::v1::{ModelTrial, model_trial::State};
 use fleet_text::Text;
 use fleet_types::limits::{PERSONA_BYTES_MAX, SECRET_BYTES_MAX};
@@ -34,11 +35,19 @@ const TOKEN: Question<'_> = Question {
 const AUDIENCE: Question<'_> =
     Question { text: "Who may write (me, or everyone)", option: "--audience", is_secret: false };
 
+/// The instructions and tools for the audience `me` fill most of a smaller context.
+const SMALL_CONTEXT_TOKENS: u64 = 16_000;
+
 /// Checks the options that need no server, and reads the persona's file.
 pub fn read_options(args: &mut Setup) -> Result<()> {
     args.provider.as_deref().map(Provider::parse).transpose().context(PROVIDER.option)?;
     args.audience.as_deref().map(audience).transpose().context(AUDIENCE.option)?;
     args.persona = args.persona.as_deref().map(persona).transpose().context(PERSONA.option)?;
+    if let Some(stated) = &mut args.time_zone {
+        *stated = zone_name(stated).with_context(|| {
+            format!("--time-zone {stated:.60} is unknown: write one such as Europe/Madrid")
+        })?;
+    }
     let server = args.telegram_server.as_deref().map(base_url);
     args.telegram_server = server.transpose().context("--telegram-server")?;
     if args.token_file.is_some() || args.audience.is_some() {
@@ -76,6 +85,10 @@ fn persona(answer: &str) -> Result<String> {
     };
     ensure!(!text.trim().is_empty(), "say who the bot is, like: You help my guests.");
     ensure!(text.len() <= PERSONA_BYTES_MAX, "a persona has at most {PERSONA_BYTES_MAX} bytes");
+    ensure!(
+        !text.contains(|it: char| it.is_control() && !it.is_ascii_whitespace()),
+        "the persona has a control character, as from an arrow key: write it again"
+    );
     Ok(text)
 }
 
@@ -100,10 +113,10 @@ fn read_secret(file: Option<&Path>) -> Result<Option<String>> {
 /// Returns the provider, and whether it seems to need a key.
 async fn ask_provider(args: &Setup) -> Result<(Provider, bool)> {
     if args.provider.is_none() {
-        eprintln!("providers: {}", provider::names());
+        eprintln!("providers: {}", fleet_proto::providers::names());
     }
     let check = async |answer: &str| {
-        let provider = Provider::parse(answer)?;
+        let provider = Provider { workspace: args.workspace.clone(), ..Provider::parse(answer)? };
         let status = provider.request_models("").await?.status;
         let needs_key = !provider.is_local() || status == StatusCode::UNAUTHORIZED;
         Ok((provider, needs_key))
@@ -156,7 +169,16 @@ async fn ask_key_and_model(
                     date.escape_debug()
                 );
             }
-            return Ok(Model { provider, key, name, context_tokens });
+            let context_tokens = provider.loaded_context(&key, &name).await.or(context_tokens);
+            if let Some(tokens) = context_tokens.filter(|it| (1..SMALL_CONTEXT_TOKENS).contains(it))
+            {
+                eprintln!(
+                    "warning: {name} reads only {tokens} tokens at once, and the audience `me` \
+                     needs more: enlarge the server's context, for Ollama by OLLAMA_CONTEXT_LENGTH"
+                );
+            }
+            let transcriber = provider::transcriber(&models);
+            return Ok(Model { provider, key, name, context_tokens, transcriber });
         }
         ensure!(may_ask, "{}: {}", KEY.option, trial.message);
         eprintln!("  {}", trial.message);
@@ -213,7 +235,9 @@ pub async fn ask_all(args: &Setup, bot_exists: bool) -> Result<Answers> {
         let audience = ask_audience(args, &account, bot_exists).await?;
         telegram = Some((account, audience));
     }
-    Ok(Answers { model, persona, telegram })
+    let time_zone = args.time_zone.clone().unwrap_or_else(own_zone);
+    eprintln!("  the bot's time zone is {time_zone}; `time_zone` in the manifest changes it");
+    Ok(Answers { model, persona, telegram, time_zone })
 }
 
 /// Asks for the secrets that a manifest names and the cluster lacks.

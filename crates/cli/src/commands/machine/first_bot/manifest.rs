@@ -11,13 +11,27 @@ use fleet_types::{AgentId, limits::MANIFEST_BYTES_MAX};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use super::{Channel, Secrets, Setup, interview, provider::Provider, refusal, telegram::Account};
+use super::{
+    Channel, Secrets, Setup, interview,
+    provider::{Provider, WORKSPACE_HEADER},
+    refusal,
+    telegram::Account,
+};
 
 const TOKEN_SECRET: &str = "telegram";
 /// Budget of a bot for everyone, because the limit for each guest does not limit their number.
 const TOKENS_PER_DAY: &str = "2M";
 /// Longest answer of a model whose context is known, in tokens.
 const OUTPUT_TOKENS_MAX: u64 = 8_192;
+/// Groq's free plan counts the limit of an answer against its 8,000 tokens a minute.
+const GROQ_OUTPUT_TOKENS_MAX: u64 = 2_048;
+
+/// About 60 short turns.
+const GUEST_HISTORY_TOKENS: u64 = 6_000;
+
+/// The results of tools make an owner's turns long.
+const OWNER_HISTORY_TOKENS: u64 = 60_000;
+
 /// Shorter keys are placeholders for local servers, such as `ollama`, and may occur in any text.
 const REAL_SECRET_BYTES_MIN: usize = 12;
 
@@ -35,12 +49,15 @@ pub struct Model {
     pub key: String,
     pub name: String,
     pub context_tokens: Option<u64>,
+    /// The provider's model for voice notes.
+    pub transcriber: Option<&'static str>,
 }
 
 /// The checked answers.
 pub struct Answers {
     pub model: Model,
     pub persona: String,
+    pub time_zone: String,
     pub telegram: Option<(Account, Audience)>,
 }
 
@@ -56,15 +73,30 @@ impl Answers {
 
 /// Returns the manifest. Fails if a secret was pasted into another answer.
 pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
-    let Model { provider, key, name, context_tokens } = &answers.model;
+    let Model { provider, key, name, context_tokens, transcriber } = &answers.model;
     let mut route = json!({"api": provider.api, "url": provider.url});
     if !key.is_empty() {
         route["secret"] = provider.secret_name().into();
     }
+    if !provider.name.is_empty() {
+        route["provider"] = provider.name.as_str().into();
+    }
+    if provider.workspace.is_some() {
+        route["headers"] = json!(provider.route_headers());
+    }
     let mut agent = json!({"runtime": runtime, "model": format!("main/{name}")});
     agent["bot"] = json!({"persona": answers.persona, "audience": "me"});
+    agent["bot"]["time_zone"] = answers.time_zone.as_str().into();
+    let has_guests = matches!(answers.telegram, Some((_, Audience::Everyone)));
+    let history = if has_guests { GUEST_HISTORY_TOKENS } else { OWNER_HISTORY_TOKENS };
+    let room = context_tokens.filter(|it| *it >= 1_000).map_or(history, |it| it / 2);
+    agent["bot"]["history_tokens"] = history.min(room).into();
+    if let Some(model) = transcriber {
+        agent["bot"]["transcription"] = format!("main/{model}").into();
+    }
     if let Some(context) = context_tokens.filter(|tokens| *tokens > 0) {
-        let output = OUTPUT_TOKENS_MAX.min(context / 8);
+        let most = if provider.name == "groq" { GROQ_OUTPUT_TOKENS_MAX } else { OUTPUT_TOKENS_MAX };
+        let output = most.min(context / 8);
         agent["config"]["fleet-cluster"]["model"] =
             json!({"context_tokens": context, "output_tokens": output});
     }
@@ -139,7 +171,8 @@ impl Written {
 
     pub fn provider(&self) -> Provider {
         let text = |key: &str| self.route[key].as_str().unwrap_or_default().to_owned();
-        Provider { api: text("api"), url: text("url") }
+        let workspace = self.route["headers"][WORKSPACE_HEADER].as_str().map(Into::into);
+        Provider { api: text("api"), url: text("url"), name: text("provider"), workspace }
     }
 
     pub fn key_secret(&self) -> Option<String> {
@@ -168,7 +201,18 @@ impl Written {
         let server = args.telegram_server.clone().filter(|_| has_telegram);
         let agreements = [
             ("--runtime", args.runtime.as_ref().map(|it| self.agent["runtime"] == *it)),
-            ("--provider", provider.map(|it| it == self.provider())),
+            (
+                "--provider",
+                provider.map(|it| self.route["api"] == it.api && self.route["url"] == it.url),
+            ),
+            (
+                "--workspace",
+                args.workspace.as_ref().map(|it| self.route["headers"][WORKSPACE_HEADER] == *it),
+            ),
+            (
+                "--time-zone",
+                args.time_zone.as_ref().map(|it| self.agent["bot"]["time_zone"] == *it),
+            ),
             ("--key-file", args.key_file.as_ref().map(|_| self.key_secret().is_some())),
             ("--model", args.model.as_ref().map(|it| self.model == *it)),
             ("--persona", args.persona.as_ref().map(|it| self.agent["bot"]["persona"] == *it)),

@@ -5,7 +5,7 @@
 //! are done, so the manifest is the command's only state. Without `--replace`, a run only creates.
 
 mod cluster;
-mod greeting;
+
 mod http;
 mod interview;
 mod manifest;
@@ -23,7 +23,10 @@ use clap::{Parser, ValueEnum};
 use fleet_client::Client;
 use fleet_proto::{
     resource,
-    v1::{SetSecretRequest, manifest_step::Kind, secret_service_client::SecretServiceClient},
+    v1::{
+        SetSecretRequest, agent::DesiredState, manifest_step::Kind,
+        secret_service_client::SecretServiceClient,
+    },
 };
 use fleet_types::AgentId;
 
@@ -92,6 +95,12 @@ pub struct Setup {
     /// Address of your own Bot API server
     #[arg(long, env = "FLEET_CLUSTER_TELEGRAM_SERVER", value_name = "URL")]
     telegram_server: Option<String>,
+    /// Time zone of the bot, like Europe/Madrid [default: that of this machine]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+    /// Workspace for a key of Anthropic that belongs to none
+    #[arg(long, value_name = "ID")]
+    workspace: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -159,6 +168,7 @@ async fn store(global: &Global, client: &Client, id: &AgentId, secrets: Secrets)
 
 /// Carries out `setup`.
 pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
+    ensure!(args.bot.contains('/'), "a bot needs a fleet and a name: write {:.40}/bot", args.bot);
     let (id, _) = parse_agent(&args.bot)?;
     let path = args.file.clone().unwrap_or_else(|| format!("{}.yaml", id.fleet).into());
     ensure!(path != Path::new("-") && !path.is_dir(), "--file needs the name of a file");
@@ -193,7 +203,13 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
     Box::pin(apply(global, applying)).await.inspect_err(|_| {
         eprintln!("{shown} and the secrets are saved: mend the error, and repeat this command");
     })?;
-    Box::pin(greeting::check_answer(&client, &id, args.timeout)).await?;
+    let agents = list_agents(&client, Some(id.fleet.as_str())).await?.agents;
+    if agents
+        .iter()
+        .any(|it| it.name == resource::agent(&id) && it.desired_state() == DesiredState::Stopped)
+    {
+        return Err(refusal(format!("{id} is stopped: run `fleet-cluster agent start {id}`")));
+    }
     eprintln!("{id} is set up. To change it, edit {shown} and run `fleet-cluster apply {shown}`");
     eprintln!("try it: fleet-cluster agent send {id} Hello");
     Ok(ExitCode::SUCCESS)

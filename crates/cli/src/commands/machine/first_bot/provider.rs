@@ -4,28 +4,33 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail, ensure};
 use fleet_client::outbound::remote_server;
-use fleet_proto::v1::{ModelRoute, ModelTrial, model_route::Api};
+use fleet_proto::{
+    providers::{self, KNOWN, names},
+    v1::{ModelRoute, ModelTrial, model_route::Api},
+};
 use http::StatusCode;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::http::{Answer, base_url, get};
 
-/// Names and base addresses. All but Anthropic take OpenAI's format, which both gateways speak.
-const KNOWN: [(&str, &str); 11] = [
-    ("openai", "https://api.openai.com/v1"),
-    (ANTHROPIC, "https://api.anthropic.com"),
-    ("gemini", "https://generativelanguage.googleapis.com/v1beta/openai"),
-    ("openrouter", "https://openrouter.ai/api/v1"),
-    ("mistral", "https://api.mistral.ai/v1"),
-    ("groq", "https://api.groq.com/openai/v1"),
-    ("deepseek", "https://api.deepseek.com/v1"),
-    ("ollama", "http://127.0.0.1:11434/v1"),
-    ("llama.cpp", "http://127.0.0.1:8080/v1"),
-    ("lmstudio", "http://127.0.0.1:1234/v1"),
-    ("vllm", "http://127.0.0.1:8000/v1"),
-];
+/// All other providers take OpenAI's format, which both gateways speak.
 const ANTHROPIC: &str = "anthropic";
+pub const WORKSPACE_HEADER: &str = "anthropic-workspace-id";
+
+/// The places at which lists of models have the size of a context.
+const CONTEXT_PLACES: [&str; 6] = [
+    "/meta/n_ctx",
+    "/max_model_len",
+    "/context_length",
+    "/context_window",
+    "/max_context_length",
+    "/max_input_tokens",
+];
+
+/// Models for voice notes, of which a bot gets the first that its provider lists.
+const TRANSCRIBERS: [&str; 4] =
+    ["gpt-4o-mini-transcribe", "whisper-1", "whisper-large-v3-turbo", "voxtral-mini-latest"];
 
 /// The models that a provider lists, by name.
 pub type Models = BTreeMap<String, Listed>;
@@ -38,16 +43,22 @@ pub struct Listed {
     pub shutdown_date: Option<String>,
 }
 
-/// The `api` and the `url` of a route.
-#[derive(Debug, PartialEq, Eq)]
+/// The settings of a route, without its key.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Provider {
     pub api: String,
     pub url: String,
+    /// Empty for an unknown server.
+    pub name: String,
+    /// The workspace for a key of Anthropic that belongs to none.
+    pub workspace: Option<String>,
 }
 
-/// Returns the names of the known providers.
-pub fn names() -> String {
-    KNOWN.map(|(name, _)| name).join(", ")
+/// Returns a listed model that turns speech into text.
+pub fn transcriber(models: &Models) -> Option<&'static str> {
+    TRANSCRIBERS
+        .into_iter()
+        .find(|name| models.get(*name).is_some_and(|it| it.shutdown_date.is_none()))
 }
 
 impl Provider {
@@ -56,11 +67,21 @@ impl Provider {
         let (name, url) = text.split_once('=').map_or((text, None), |(a, b)| (a, Some(b)));
         let (name, url) = match KNOWN.iter().find(|it| it.0.eq_ignore_ascii_case(name)) {
             Some((name, usual)) => (*name, url.unwrap_or(usual)),
-            None if text.contains("://") => ("", text),
+            None if text.contains("://") => (providers::at(text).unwrap_or_default(), text),
             None => bail!("write a URL, or one of {}", names()),
         };
         let api = if name == ANTHROPIC { ANTHROPIC } else { "openai" };
-        Ok(Self { api: api.into(), url: base_url(url)? })
+        let url = base_url(url)?;
+        // The manuals of providers show the address of a call more often than the base.
+        let base = ["/chat/completions", "/responses", "/v1/messages"]
+            .iter()
+            .find_map(|it| url.strip_suffix(it));
+        Ok(Self {
+            api: api.into(),
+            url: base.unwrap_or(&url).into(),
+            name: name.into(),
+            workspace: None,
+        })
     }
 
     /// Returns whether the server runs on this machine.
@@ -79,14 +100,17 @@ impl Provider {
 
     fn headers(&self, key: &str) -> Vec<(&'static str, String)> {
         if self.api == ANTHROPIC {
-            return vec![("anthropic-version", "2023-06-01".into()), ("x-api-key", key.into())];
+            let mut headers =
+                vec![("anthropic-version", "2023-06-01".into()), ("x-api-key", key.into())];
+            headers.extend(self.workspace.clone().map(|it| (WORKSPACE_HEADER, it)));
+            return headers;
         }
         Vec::from_iter((!key.is_empty()).then(|| ("authorization", format!("Bearer {key}"))))
     }
 
     /// Asks for the list of models. Fails only if the server does not answer.
     pub async fn request_models(&self, key: &str) -> Result<Answer> {
-        let path = if self.api == ANTHROPIC { "v1/models" } else { "models" };
+        let path = if self.api == ANTHROPIC { "v1/models?limit=1000" } else { "models" };
         get(&format!("{}/{path}", self.url), &self.headers(key)).await
     }
 
@@ -100,21 +124,42 @@ impl Provider {
         // Google refuses a key with 400.
         if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST) {
             ensure!(!key.is_empty(), "the provider needs a key");
+            ensure!(
+                self.workspace.is_some() || !answer.explanation(key).contains(WORKSPACE_HEADER),
+                "this key belongs to no workspace: use the key of one, or add --workspace ID"
+            );
             bail!("the provider refuses this key ({})", answer.explanation(key));
         }
         let listed = |model: &Value| {
-            let places = ["/meta/n_ctx", "/max_model_len", "/context_length", "/context_window"];
-            let context_tokens = places.iter().find_map(|it| model.pointer(it)?.as_u64());
+            let context_tokens = CONTEXT_PLACES.iter().find_map(|it| model.pointer(it)?.as_u64());
             let shutdown_date = model["shutdown_date"].as_str().map(str::to_owned);
             Some((model["id"].as_str()?.to_owned(), Listed { context_tokens, shutdown_date }))
         };
         Ok(answer.json["data"].as_array().into_iter().flatten().filter_map(listed).collect())
     }
 
+    /// Returns the headers that each call through the route needs.
+    pub fn route_headers(&self) -> BTreeMap<String, String> {
+        self.workspace.iter().map(|it| (WORKSPACE_HEADER.into(), it.clone())).collect()
+    }
+
+    /// Returns the context with which Ollama has loaded a model. It cuts longer requests silently.
+    pub async fn loaded_context(&self, key: &str, model: &str) -> Option<u64> {
+        let server = self.url.strip_suffix("/v1").filter(|_| self.name == "ollama")?;
+        let loaded = get(&format!("{server}/api/ps"), &self.headers(key)).await.ok()?.json;
+        let is_model = |it: &&Value| it["name"] == model || it["name"] == format!("{model}:latest");
+        loaded["models"].as_array()?.iter().find(is_model)?["context_length"].as_u64()
+    }
+
     /// Lets a model write a few tokens, by the code that carries the calls of a route.
     pub async fn try_model(&self, key: &str, model: &str) -> ModelTrial {
         let api = if self.api == ANTHROPIC { Api::Anthropic } else { Api::Openai };
-        let route = ModelRoute { api: api.into(), url: self.url.clone(), ..ModelRoute::default() };
+        let route = ModelRoute {
+            api: api.into(),
+            url: self.url.clone(),
+            headers: self.route_headers(),
+            ..ModelRoute::default()
+        };
         fleet_server::try_model(&route, key, model).await
     }
 }
@@ -130,7 +175,9 @@ mod tests {
             assert!(secret.parse::<fleet_types::SecretName>().is_ok(), "{secret}");
         }
         let moved = Provider::parse("Anthropic=https://a.example/").unwrap();
-        assert_eq!(moved, Provider { api: ANTHROPIC.into(), url: "https://a.example".into() });
+        assert_eq!([&moved.api, &moved.url], [ANTHROPIC, "https://a.example"]);
+        let pasted = Provider::parse("https://api.mistral.ai/v1/chat/completions").unwrap();
+        assert_eq!(pasted, Provider::parse("mistral").unwrap());
         assert_ne!(moved.secret_name(), ANTHROPIC);
         for bad in ["sk-1", "ftp://a.example", "http://u:sk-1@a.example", "http://a.example?k=sk-1"]
         {

@@ -1,0 +1,79 @@
+//! Lets a bot take two turns before a guest writes.
+//!
+//! A provider that answers the node may still refuse a gateway's parameters, its tools, or the
+//! form in which the second turn repeats the first.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use fleet_proto::{
+    error::reason,
+    host::GatewayTrial,
+    v1::{ModelTrial, model_trial::State},
+};
+use fleet_types::AgentId;
+use tonic::Code;
+
+use crate::backend::Backend;
+
+const MESSAGES: [&str; 2] = [
+    "This is a test. If you have a skill, read it. Change nothing, and say hello in a few words.",
+    "Say goodbye in a few words.",
+];
+
+/// Most bots whose results the node remembers. It does not learn which bots have left.
+const REMEMBERED_MAX: usize = 10_000;
+
+/// The trial that each bot has passed last, with the fingerprint of its route.
+#[derive(Default)]
+pub(super) struct GatewayTrials(Mutex<BTreeMap<AgentId, (GatewayTrial, u64)>>);
+
+/// Returns whether a request repeats a trial's first turn. It must pass whole, because a model
+/// that refuses all earlier turns would remember nothing of a guest.
+pub(super) fn is_second_turn(request: &[u8]) -> bool {
+    MESSAGES.iter().all(|it| memchr::memmem::find(request, it.as_bytes()).is_some())
+}
+
+async fn converse(backend: &dyn Backend, bot: &AgentId, apology: &str) -> Result<(), ModelTrial> {
+    for (text, turn) in MESSAGES.iter().zip(1..) {
+        let why = match backend.send_trial_message(bot, text).await {
+            Ok(reply) if reply.trim() != apology.trim() => continue,
+            Ok(_) => "answers with its apology",
+            Err(error) if reason(&error).is_some_and(|it| it == "NOT_SUPPORTED") => break,
+            Err(error) if error.code() == Code::Unavailable => {
+                let message = "the gateway has not answered yet".into();
+                return Err(ModelTrial { state: State::Pending.into(), message });
+            }
+            // The gateway's words stay in its log, which fewer roles may read.
+            Err(_) => "gives no answer",
+        };
+        let message = format!(
+            "the gateway {why} in turn {turn} of a trial. The model may take no tools or have too \
+             small a context, or the route may lack `provider`: `fleet-cluster agent logs {bot}` \
+             has the cause"
+        );
+        return Err(ModelTrial { state: State::ModelRefused.into(), message });
+    }
+    Ok(())
+}
+
+impl GatewayTrials {
+    pub(super) async fn run(
+        &self,
+        backend: &dyn Backend,
+        bot: AgentId,
+        trial: GatewayTrial,
+        route: u64,
+    ) -> ModelTrial {
+        let passed = || self.0.lock().expect("no holder panics");
+        let is_known = passed().get(&bot).is_some_and(|it| it.0 == trial && it.1 == route);
+        if !is_known && let Err(failure) = converse(backend, &bot, &trial.apology).await {
+            return failure;
+        }
+        let mut passed = passed();
+        if passed.len() >= REMEMBERED_MAX {
+            passed.pop_first();
+        }
+        passed.insert(bot, (trial, route));
+        ModelTrial { state: State::Answered.into(), message: String::new() }
+    }
+}

@@ -1,0 +1,120 @@
+//! The rules with which a node protects the guests of every gateway.
+
+use std::time::Duration;
+
+use fleet_proto::v1::{
+    self, hosting_service_client::HostingServiceClient,
+    manifest_service_client::ManifestServiceClient,
+};
+use fleet_testbed::{Outcome, Testbed, http::Server, run};
+use serde_json::json;
+use tokio::time::sleep;
+use tonic::Status;
+
+/// Starts a provider that refuses one word, and answers with the size of each other request.
+async fn provider() -> Server {
+    Server::start(|request| {
+        let status: u16 = if request.body().contains("rude") { 400 } else { 200 };
+        let usage = json!({"prompt_tokens": request.body().len() / 4, "completion_tokens": 1});
+        let body = json!({"usage": usage, "data": [{"id": "old", "shutdown_date": "2099-01-14"}]});
+        let head =
+            hyper::Response::builder().status(status).header("content-type", "application/json");
+        head.body(body.to_string()).unwrap()
+    })
+    .await
+}
+
+async fn apply(bed: &Testbed, provider: &Server, keys: &str) -> Result<(), Status> {
+    let route = format!("{{api: openai, provider: openai, url: 'http://{}'}}", provider.address);
+    let agent = format!("{{runtime: nanobot, {keys}, bot: {{history_tokens: 1000}}}}");
+    let manifest = format!("fleets: {{f: {{models: {{main: {route}}}, agents: {{a: {agent}}}}}}}");
+    let request = v1::ApplyManifestRequest { manifest, ..Default::default() };
+    ManifestServiceClient::new(bed.admin()).apply_manifest(request).await.map(drop)
+}
+
+#[test]
+fn an_apply_needs_two_turns_of_the_gateway_and_pays_for_them_once() {
+    run(async |bed| {
+        let provider = provider().await;
+        bed.script("f/a", |message| async move {
+            let apology = v1::Bot::default().apology_in_force().into();
+            Outcome::Reply(if message.text.contains("goodbye") { apology } else { "Hi".into() })
+        });
+        let refusal = apply(bed, &provider, "model: main/new").await.unwrap_err();
+        assert!(refusal.message().contains("apology in turn 2"), "{refusal:?}");
+        bed.script("f/a", |_| async { Outcome::Reply("Hi".into()) });
+        for _ in 0..2 {
+            apply(bed, &provider, "model: main/new").await.unwrap();
+            assert_eq!(bed.received("f/a").len(), 4);
+            sleep(Duration::from_secs(70)).await;
+        }
+    });
+}
+
+#[test]
+fn no_earlier_turn_ends_a_chat_or_makes_it_dear() {
+    run(async |bed| {
+        let provider = provider().await;
+        apply(bed, &provider, "model: main/new").await.unwrap();
+        let node = bed.node(1);
+        let bot = node.for_agents().with_bearer(&node.key_of("f/a"));
+        let turn = async |texts: &[&str]| {
+            let roles = ["user", "assistant"].iter().cycle();
+            let messages = roles.zip(texts).map(|(role, it)| json!({"role": role, "content": it}));
+            let body = json!({"model": "new", "messages": Vec::from_iter(messages)});
+            bot.post("/models/main/chat/completions", &body).await
+        };
+        let trial = bed.received("f/a");
+        turn(&[&trial[0].text, "rude", &trial[1].text]).await.json(400);
+        turn(&["rude", "Sorry", "hi"]).await.json(200);
+        let sentence = "word ".repeat(40);
+        let mut long = vec![sentence.as_str(); 601];
+        let tokens = turn(&long).await.json(200)["usage"]["prompt_tokens"].as_u64().unwrap();
+        assert!((750..1_300).contains(&tokens), "{tokens}");
+        let stored = json!({"model": "new", "input": [], "previous_response_id": "resp_1"});
+        let refusal = bot.post("/models/main/responses", &stored).await.json(400);
+        assert_eq!(refusal["error"]["code"], "previous_response_not_found");
+        long[600] = "rude";
+        turn(&long).await.json(400);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(bed.problem("MODEL_CALLS_FAILING").await, None);
+    });
+}
+
+#[test]
+fn the_status_names_an_ending_model_and_a_chat_of_apologies() {
+    run(async |bed| {
+        bed.amend_reports("f/a", |report| {
+            let counts =
+                v1::MessageCounts { apology_chats: 1, refused_chats: 2, ..Default::default() };
+            report.channels = vec![v1::ChannelStatus {
+                name: "telegram".into(),
+                state: v1::channel_status::State::Connected.into(),
+                delivery: Some(v1::ChannelDelivery { counts: Some(counts), ..Default::default() }),
+                ..Default::default()
+            }];
+        });
+        let provider = provider().await;
+        apply(bed, &provider, "model: main/old").await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+        assert!(bed.problem("MODEL_ENDS").await.unwrap().message.contains("2099-01-14"));
+        assert!(bed.problem("GUESTS_UNANSWERED").await.unwrap().message.contains("apologies"));
+        apply(bed, &provider, "model: main/new").await.unwrap();
+        assert_eq!(bed.problem("MODEL_ENDS").await, None);
+    });
+}
+
+#[test]
+fn an_edit_opens_a_bot_to_everyone_only_within_a_budget() {
+    run(async |bed| {
+        let provider = provider().await;
+        let mut edit =
+            v1::EditBotRequest { name: "fleets/f/agents/a".into(), ..Default::default() };
+        edit.set_audience(v1::bot::Audience::Everyone);
+        let mut hosting = HostingServiceClient::new(bed.admin());
+        apply(bed, &provider, "model: main/new").await.unwrap();
+        assert!(hosting.edit_bot(edit.clone()).await.unwrap_err().message().contains("budget"));
+        apply(bed, &provider, "model: main/new, tokens_per_day: 1M").await.unwrap();
+        hosting.edit_bot(edit).await.unwrap();
+    });
+}
