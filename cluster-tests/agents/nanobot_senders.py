@@ -72,10 +72,18 @@ async def failed_start() -> None:
     accounts.START_PAUSE_MIN_S = 0
     accounts.apply()
     channel = AsyncMock(start_error_message=str)
-    channel.start.side_effect = [OSError("no DNS"), None, asyncio.CancelledError]
+
+    def attempt() -> None:
+        if channel.start.call_count == 1:
+            raise OSError("no DNS")
+        if channel.start.call_count == 3:
+            running.cancel()
+
+    channel.start.side_effect = attempt
     start = find("nanobot.channels.manager:ChannelManager._start_channel")
     manager = AsyncMock(_channel_errors={})
-    await asyncio.wait([asyncio.create_task(start(manager, "slack", channel))])
+    running = asyncio.create_task(start(manager, "slack", channel))
+    await asyncio.wait([running])
     assert channel.start.call_count == 3
 
 

@@ -1,17 +1,24 @@
 """Connects channels with the few keys that `bot.channels` has."""
 
 import asyncio
+import os
+from collections.abc import Coroutine
 from typing import Any
 
+from fleet_bot import VARIABLE
+from fleet_health import state_of_library
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_service import Contact, contacts
+from fleet_store import warn
 
 DEVICE_PAUSE_S: float = 10
-# These channels end after one failed start, such as one without DNS.
+# These channels hide a failed start, such as one without DNS.
 GIVING_UP: tuple[str, ...] = ("discord", "slack")
 START_PAUSE_MIN_S: float = 2
 # Discord blocks an address that sends many requests with a wrong token.
 START_PAUSE_MAX_S: float = 120
+LOOK_PAUSE_S: float = 60
+MISSES_MAX: int = 5
 
 
 def use_telegram_server() -> None:
@@ -78,15 +85,39 @@ def explain_mail_server() -> None:
         return original(channel)
 
 
+async def await_lasting_absence(name: str, channel: Any) -> None:
+    """Returns when a linked channel has been without its connection at several looks in a row."""
+    misses = 0
+    while misses < MISSES_MAX:
+        await asyncio.sleep(LOOK_PAUSE_S)
+        state = state_of_library(name, channel)
+        misses = misses + 1 if state.get("linked", True) and state.get("connected") is False else 0
+
+
+async def run_channel(start: Coroutine[Any, Any, None], name: str, channel: Any) -> None:
+    work = [start, await_lasting_absence(name, channel)] if VARIABLE in os.environ else [start]
+    tasks = [asyncio.create_task(it) for it in work]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
 async def keep_starting(original: Function, manager: Any, name: str, channel: Any) -> None:
     """nanobot cancels this task when it stops the channel."""
-    await original(manager, name, channel)
     pause_s = START_PAUSE_MIN_S
-    while name in GIVING_UP:
+    while True:
+        await run_channel(original(manager, name, channel), name, channel)
+        # Some channels return from their start, and go on in the background.
+        has_failed = name in GIVING_UP or name in manager._channel_errors or not channel.is_running
+        if not has_failed or contacts.get(name, Contact()).is_login_refused:
+            return
         await asyncio.sleep(pause_s)
         pause_s = min(2 * pause_s, START_PAUSE_MAX_S)
+        warn(f"starting the channel {name} again")
         await channel.stop()
-        await original(manager, name, channel)
 
 
 def apply() -> None:

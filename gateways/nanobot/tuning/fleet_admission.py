@@ -9,6 +9,7 @@ from typing import Any
 import fleet_inbox
 import fleet_persons
 import fleet_share
+from fleet_books import books
 from fleet_bot import BOT, person_of
 from fleet_controls import controls
 from fleet_inbox import OWN_CHANNEL, inbox
@@ -108,15 +109,22 @@ def is_blocked(channel: Any, sender: object) -> bool:
     return bool(fleet_inbox.opened) and guest_id(channel.name, sender) in controls().blocked
 
 
+def why_refused(channel: Any, sender: object) -> str:
+    """Returns an empty text for a sender whose messages the bot takes."""
+    if is_blocked(channel, sender):
+        return "blocked"
+    if not is_admitted(channel, sender):
+        return "stranger"
+    if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
+        return "" if guest_id(channel.name, sender) in controls().taken_over.values() else "limit"
+    return ""
+
+
 def is_allowed(original: Function, channel: Any, sender: object) -> bool:
     """Channels ask this first, so a silenced guest causes no download and sees no typing."""
     if channel.name == OWN_CHANNEL:
         return bool(original(channel, sender))
-    if is_blocked(channel, sender) or not is_admitted(channel, sender):
-        return False
-    if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
-        return guest_id(channel.name, sender) in controls().taken_over.values()
-    return True
+    return not why_refused(channel, sender)
 
 
 def note_stranger(channel: Any, sender: object, name: object) -> None:
@@ -131,7 +139,9 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
     sender = named["sender_id"]
     chat = str(named["chat_id"])
     # nanobot would send a pairing code.
-    if not channel.is_allowed(sender):
+    if reason := why_refused(channel, sender):
+        books[channel.name].take(chat, named.get("metadata") or {})
+        books[channel.name].close(chat, reason)
         if named.get("is_dm"):
             note_stranger(channel, sender, named.get("metadata", {}).get("first_name"))
         return False
@@ -143,7 +153,7 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
     return await original(channel, **named)
 
 
-def accepts(_original: Function, opened: Inbox, message: Any, key: str) -> bool:
+def accepts(opened: Inbox, message: Any, key: str) -> bool:
     """Runs after the inbox has dropped repeats, so that a message counts once."""
     if not BOT.is_guest(message.channel, message.sender_id) or controls().silences(message):
         return True
@@ -195,7 +205,6 @@ def check_discord() -> None:
 def apply() -> None:
     replaces(CHANNEL, "is_allowed")(is_allowed)
     replaces(CHANNEL, "_handle_message")(handle)
-    replaces("fleet_questions:Inbox", "accepts")(accepts)
     replaces("nanobot.agent.runner:AgentRunner", "run")(count_turn)
     with_channel("telegram", check_telegram)
     with_channel("slack", check_slack)

@@ -41,6 +41,7 @@ class Bot:
     allow: list[str] = field(default_factory=list)
     guest_messages_per_day: int = 0
     forget_after_s: int = 0
+    transcription: str = ""
     me: dict[str, list[str]] = field(default_factory=dict)
 
     @property

@@ -19,7 +19,7 @@ from fleet_inbox import AGENT, OWN_CHANNEL, inbox
 from fleet_outbox import ANSWERS_MAX
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_persons import CHANNEL, NAME_CHARACTERS_MAX
-from fleet_questions import KEY, Inbox, Question
+from fleet_questions import KEY
 from fleet_service import services
 from fleet_sessions import (
     ACCOUNTS,
@@ -45,7 +45,6 @@ RETENTION_PAUSE_S: float = 3600
 # New messages wait while the retention deletes this many sessions.
 RETENTION_BATCH: int = 200
 NO_CHANNEL: str = "it has no such channel: copy the guest from `conversation list`"
-ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
 THREAD_KEYS: tuple[str, ...] = ("message_thread_id", "thread_root_event_id", "subject")
 # A channel types until it sends an answer. These methods end that, with their further arguments.
 TYPING_ENDS: dict[str, dict[str, bool]] = {
@@ -130,6 +129,11 @@ async def append(session: Any, role: str, text: str, fields: Json) -> None:
     inbox().store.note_change()
 
 
+def why_silent(message: Any) -> str:
+    """A guest counts as blocked during an erasure, too."""
+    return "taken_over" if message.session_key in controls().taken_over else "blocked"
+
+
 async def keep_unanswered(message: Any) -> None:
     """Adds a guest's message to its session, unless a turn or an earlier process has done so."""
     session = await inbox().agent.sessions.state.get(message.session_key)
@@ -137,7 +141,7 @@ async def keep_unanswered(message: Any) -> None:
     if not any(it.get(name) == mark for it in session.messages for name, mark in marks.items()):
         note_guest(session, message)
         await append(session, "user", message.content, marks | {"media": list(message.media)})
-    inbox().end([message.metadata[KEY]])
+    inbox().end([message.metadata[KEY]], why_silent(message))
     spawn(stop_typing(message))
 
 
@@ -153,6 +157,9 @@ async def end_turns(keys: set[str]) -> None:
     """Cancels the turns of sessions, and keeps their open questions in the sessions."""
     agent = inbox().agent
     messages = [it.message for it in inbox().questions.values() if it.session in keys]
+    # The inbox may end the question of a cancelled turn before this function does.
+    for message in messages:
+        inbox().questions[message.metadata[KEY]].fate = why_silent(message)
     while not agent.bus.inbound.empty():
         await asyncio.sleep(QUEUE_PAUSE_S)
     for key in keys:
@@ -305,16 +312,6 @@ async def carry_out(request: Json) -> Json:
 
 
 def follow_messages() -> None:
-    @replaces("fleet_questions:Inbox", "publish")
-    async def publish(original: Function, opened: Inbox, question: Question) -> None:
-        async with controls().lock:
-            if question.message.metadata[KEY] not in opened.questions:
-                return
-            if controls().silences(question.message):
-                await keep_unanswered(question.message)
-            else:
-                await original(opened, question)
-
     # Scheduled jobs do not pass the inbox.
     @replaces(AGENT, "_process_message")
     async def process(original: Function, agent: Any, message: Any, *args: Any) -> Any:
@@ -365,14 +362,6 @@ def hide_texts() -> None:
     def make_policy(original: Function, policy: Any, **named: Any) -> None:
         original(policy, **named | {"log_content": False})
 
-    # The policy also hides the model's errors, whose words can quote a guest.
-    @replaces("fleet_questions:Inbox", "after_step")
-    async def name_error(original: Function, opened: Inbox, step: Any) -> None:
-        if step.response and step.response.finish_reason == "error":
-            codes = [getattr(step.response, it, None) for it in ERROR_CODES]
-            warn(f"the model has failed: {' '.join(str(it) for it in codes if it)}")
-        await original(opened, step)
-
 
 def apply() -> None:
     find(f"{AGENT}._cancel_active_tasks")
@@ -390,9 +379,3 @@ def apply() -> None:
             await channel._send_event(caller, "history", reply=await carry_out(sent["request"]))
         else:
             await original(channel, caller, client, sent)
-
-    @replaces("fleet_questions:Inbox", "load")
-    async def load(original: Function, opened: Inbox) -> None:
-        await original(opened)
-        if BOT.forget_after_s:
-            spawn(keep_forgetting())

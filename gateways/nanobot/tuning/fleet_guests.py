@@ -18,14 +18,16 @@ import re
 from typing import Any
 
 import fleet_admission
+import fleet_attachments
 import fleet_controls
+import fleet_inbox
 import fleet_jobs
 import fleet_persona
 from fleet_bot import BOT
+from fleet_bot_inbox import BotInbox
 from fleet_inbox import MANAGER, OWN_CHANNEL
 from fleet_outbox import is_event
 from fleet_patch import Function, find, replaces, with_channel
-from fleet_questions import Inbox
 
 # Streams have the model's words. Only a permitted command has a result.
 READABLE_EVENTS: tuple[str, ...] = ("StreamDeltaEvent", "StreamEndEvent", "CommandResultEvent")
@@ -50,14 +52,6 @@ def close_commands() -> None:
     def command_text(original: Function, message: Any) -> Any:
         is_permitted = may_run(message.channel, message.sender_id, message.content)
         return original(message) if is_permitted else ""
-
-    # `/start` is a question like any other, so the inbox must keep it until its answer.
-    @replaces("fleet_questions:Inbox", "is_command")
-    def is_command(_original: Function, inbox: Inbox, message: Any) -> bool:
-        if fleet_controls.controls().silences(message):
-            return False
-        text = find("nanobot.agent.loop:command_text")(message)
-        return inbox.agent.commands.command_name(text) is not None
 
 
 def close_texts() -> None:
@@ -125,6 +119,8 @@ def apply() -> None:
     fleet_admission.apply()
     fleet_controls.apply()
     fleet_persona.apply()
+    fleet_attachments.apply()
+    fleet_inbox.inbox_class = BotInbox
     if BOT.has_guests:
         fleet_jobs.apply()
     with_channel("telegram", close_telegram)

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 import fleet_inbox
+from fleet_books import books
 from fleet_bot import VARIABLE
 from fleet_patch import Function, replaces, with_channel
 from fleet_service import WATCHED, contacts, services
@@ -25,6 +26,8 @@ def delivery_of(name: str) -> dict[str, Any]:
         "unanswered": len(waiting),
         "refused": inbox.outbox.refused[name],
     }
+    if VARIABLE in os.environ:
+        delivery["counts"] = books[name].report()
     if waiting:
         progress_at, cause, detail = min(waiting)
         stalled_ms = max(0, int((time.time() - progress_at) * 1000))

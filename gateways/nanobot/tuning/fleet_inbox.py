@@ -26,6 +26,8 @@ SESSION_OPERATIONS_MAX: int = 16 * STORED_MAX
 
 # Set before the first channel starts.
 opened: Inbox | None = None
+# The part `guests` sets its own.
+inbox_class: type[Inbox] = Inbox
 
 
 def inbox() -> Inbox:
@@ -79,7 +81,7 @@ def follow_start() -> None:
     @replaces(MANAGER, "start_all")
     async def open_inbox(original: Function, manager: Any) -> None:
         global opened
-        opened = Inbox(agent, manager)
+        opened = inbox_class(agent, manager)
         agent.register_runtime_context_provider(opened.note_turn)
         hook = find("nanobot.agent.hook:AgentHook")()
         hook.on_stream = hook.before_execute_tools = hook.after_execute_tool = opened.note_progress
@@ -154,6 +156,7 @@ def follow_answers() -> None:
         keys: list[str] = (message.metadata or {}).pop(ENDS, [])
         if not isinstance(message.event, TurnEnded) and not is_housekeeping(channel, message):
             inbox().outbox.add(message, keys)
+            inbox().note_answer(message, keys)
         # After a dropped end of a stream, the next process must run the turn again.
         if inbox().agent._running or message.event is None:
             inbox().end(keys)

@@ -4,12 +4,15 @@ A `/sync` acknowledges the keys of the previous one. A key that the bot publishe
 in the copy as well, or else the bot and its customers cannot read each other after a failover.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 from urllib.parse import urlsplit
 
+from fleet_books import books
 from fleet_inbox import inbox
-from fleet_matrix_reader import Reader
+from fleet_matrix_reader import Reader, id_of
 from fleet_outbox import PAUSE_MAX_S, answer_name
 from fleet_patch import Function, find, replaces
 from fleet_service import Contact, Refused, Service, contacts, is_final_status, services
@@ -65,6 +68,23 @@ def guard() -> None:
     services["matrix"] = matrix
 
 
+@contextmanager
+def counted(reader: Reader | None, room: Any, event: Any) -> Iterator[None]:
+    if not reader or event.source.get("type") != "m.room.message":
+        yield
+        return
+    books["matrix"].arrive(room.room_id, id_of(event))
+    try:
+        yield
+    finally:
+        fate = inbox().why_ignored(reader.channel, event.source.get("sender"))
+        if room.member_count > 2:
+            fate = "group"
+        elif isinstance(event, find("nio:RoomMessageNotice")):
+            fate = "notice"
+        books["matrix"].close_unless_taken(room.room_id, id_of(event), fate)
+
+
 def guard_reading(matrix: Matrix) -> None:
     find(f"{CHANNEL}._join_room_safe")
 
@@ -90,7 +110,8 @@ def guard_reading(matrix: Matrix) -> None:
     @replaces(CLIENT, "_on_event")
     async def handle(original: Function, client: Any, event: Any, room: Any) -> None:
         try:
-            await original(client, event, room)
+            with counted(matrix.reader, room, event):
+                await original(client, event, room)
             if matrix.reader:
                 matrix.reader.note(room, event)
         except Exception as error:  # noqa: BLE001
@@ -145,6 +166,6 @@ def guard_sends() -> None:
                 raise Refused("the bot has left the room")
         response = await original(client, **named)
         status = response.transport_response.status
-        if status >= 400 and is_final_status(status):
+        if is_final_status(status):
             raise Refused(f"HTTP {status}")
         return response

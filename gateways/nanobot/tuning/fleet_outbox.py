@@ -9,25 +9,29 @@ import json
 import random
 import time
 from collections import Counter, deque
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from fleet_books import books
 from fleet_patch import find
+from fleet_rules import RULES
 from fleet_service import Refused, services
 from fleet_sessions import UNSENT
 from fleet_store import Store, spawn, storable, warn
 
+LIMITS: dict[str, int] = RULES["outbox"]
 AGE_MAX_S: float = 24 * 3600
 # The first attempts after a long stop fail only because the channel is still connecting.
 ATTEMPTS_MIN: int = 6
-PAUSE_MAX_S: float = 20
+PAUSE_MAX_S: float = LIMITS["usual_pause_max_s"]
 SEND_TIMEOUT_S: float = 60
 UPLOAD_TIMEOUT_S: float = 600
 # A slow copy must not delay an answer for long, because the question has its copy already.
 COPY_WAIT_S: float = 2
-ANSWERS_MAX: int = 2000
+ANSWERS_MAX: int = LIMITS["answers_max"]
 UNSENT_MAX: int = 2000
 
 # The name of the answer that a task sends. Matrix and mail programs recognise repeats by it.
@@ -62,12 +66,21 @@ class Answer:
     # Completes the stream, so that the customer does not get the text a second time.
     stream_end: Preview | None = None
     error: str = ""
+    failures: int = 0
+    sending: asyncio.Timeout | None = None
+
+    def pause_s(self) -> float:
+        """Doubles the pause up to the usual limit, and later up to a twentieth of the age."""
+        doubled_s = LIMITS["first_pause_s"] << (self.failures - 1)
+        longest_s = max(PAUSE_MAX_S, (time.time() - self.stored_at) / 20)
+        return min(doubled_s, longest_s, LIMITS["pause_max_s"]) * random.uniform(0.75, 1)
 
 
 @dataclass
 class Chat:
     queue: deque[Preview | Answer] = field(default_factory=deque)
     is_failing: bool = False
+    has_news: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Outbox:
@@ -113,6 +126,9 @@ class Outbox:
             if (answer.message.channel, answer.message.chat_id) in chats:
                 del self.answers[path]
                 self.store.remove(path)
+                # A channel repeats a send by itself for some seconds.
+                if answer.sending:
+                    answer.sending.reschedule(0)
 
     def add(self, message: Any, questions: list[str]) -> None:
         """Takes a message of nanobot, which ends the turn of `questions`."""
@@ -156,25 +172,37 @@ class Outbox:
             item.stream.is_broken = True
             return
         self.chats[key].queue.append(item)
+        self.chats[key].has_news.set()
 
     async def serve(self, key: tuple[str, str]) -> None:
         chat = self.chats[key]
         while chat.queue:
-            item = chat.queue.popleft()
+            chat.has_news.clear()
+            pause_s = await self.run_round(chat)
+            chat.is_failing = pause_s > 0
+            with suppress(TimeoutError):
+                await asyncio.wait_for(chat.has_news.wait(), pause_s)
+        del self.chats[key]
+
+    async def run_round(self, chat: Chat) -> float:
+        """Tries what waits in a chat, in order, and returns the pause before the next round."""
+        pauses_s: list[float] = []
+        for item in list(chat.queue):
             if isinstance(item, Preview):
                 await self.show(item)
+            elif pause_s := await self.attempt(item):
+                pauses_s.append(pause_s)
+                # After more failures, the fault may lie in the answer, so later ones pass it.
+                if item.failures <= LIMITS["failures_in_order_max"]:
+                    break
                 continue
-            if not (item.stream_end and await self.show(item.stream_end)):
-                await asyncio.wait([spawn(self.store.copied())], timeout=COPY_WAIT_S)
-                answer_name.set(item.path.stem)
-                await self.deliver(chat, item)
-                answer_name.set("")
-                chat.is_failing = False
-            self.answers.pop(item.path, None)
-            self.store.remove(item.path)
-            # Until the next copy, a failover would send the answer again.
-            spawn(self.store.copied())
-        del self.chats[key]
+            else:
+                self.answers.pop(item.path, None)
+                self.store.remove(item.path)
+                # Until the next copy, a failover would send the answer again.
+                spawn(self.store.copied())
+            chat.queue.remove(item)
+        return min(pauses_s, default=0)
 
     async def show(self, preview: Preview) -> bool:
         """Tries a preview once, and returns whether the customer has all of its stream so far."""
@@ -186,33 +214,43 @@ class Outbox:
                 preview.stream.is_broken = True
         return not preview.stream.is_broken
 
-    async def deliver(self, chat: Chat, answer: Answer) -> None:
-        message = answer.message
-        service = services[message.channel]
-        attempts = 0
-        backoff_s = 1.0
-        while answer.path in self.answers:
-            attempts += 1
-            try:
-                await self.send(message)
-                self.set_unsent([it for it in self.unsent if it not in answer.questions])
-                return
-            except Exception as error:  # noqa: BLE001
-                # The words of an error may contain a token.
-                kind = type(error).__name__
-                if is_hopeless(error) or service.is_final(error):
-                    self.give_up(message.channel, message.chat_id, f"refused with {kind}")
-                    return
-                pause_s = max(backoff_s * random.uniform(0.75, 1), service.demanded_pause_s(error))
-            if attempts >= ATTEMPTS_MIN and time.time() - answer.stored_at > AGE_MAX_S:
-                self.give_up(message.channel, message.chat_id, f"still {kind} after 24 hours")
-                return
-            if not chat.is_failing:
-                warn(f"{message.channel} chat {message.chat_id} waits for its answer: {kind}")
-            chat.is_failing = True
-            answer.error = kind
-            await asyncio.sleep(pause_s)
-            backoff_s = min(backoff_s * 2, PAUSE_MAX_S)
+    async def attempt(self, answer: Answer) -> float:
+        """Sends an answer once, and returns the pause before the next attempt; 0 for none."""
+        if not answer.failures:
+            if answer.stream_end and await self.show(answer.stream_end):
+                return 0
+            await asyncio.wait([spawn(self.store.copied())], timeout=COPY_WAIT_S)
+        if answer.path not in self.answers:
+            return 0
+        answer_name.set(answer.path.stem)
+        try:
+            async with asyncio.timeout(None) as answer.sending:
+                await self.send(answer.message)
+        except Exception as error:  # noqa: BLE001
+            return self.note_failure(answer, error)
+        finally:
+            answer.sending = None
+            answer_name.set("")
+        self.set_unsent([it for it in self.unsent if it not in answer.questions])
+        books[answer.message.channel].refusals.clear()
+        return 0
+
+    def note_failure(self, answer: Answer, error: Exception) -> float:
+        channel = answer.message.channel
+        chat = answer.message.chat_id
+        # The words of an error may contain a token.
+        answer.error = type(error).__name__
+        answer.failures += 1
+        if is_hopeless(error) or services[channel].is_final(error):
+            books[channel].refusals.add(chat)
+            self.give_up(channel, chat, f"refused with {answer.error}")
+            return 0
+        if answer.failures >= ATTEMPTS_MIN and time.time() - answer.stored_at > AGE_MAX_S:
+            self.give_up(channel, chat, f"still {answer.error} after 24 hours")
+            return 0
+        if answer.failures == 1:
+            warn(f"{channel} chat {chat} waits for its answer: {answer.error}")
+        return max(answer.pause_s(), services[channel].demanded_pause_s(error))
 
     async def send(self, message: Any) -> None:
         channel = self.manager.get_channel(message.channel)

@@ -8,6 +8,9 @@ from typing import Any
 
 Function = Callable[..., Any]
 
+# A test compares these owners and names with the table in gateways/nanobot/README.md.
+replaced: set[tuple[str, str]] = set()
+
 
 def find(name: str) -> Any:
     """Imports and returns an object such as `module:Class.method`."""
@@ -31,6 +34,7 @@ def replaces(owner: str, name: str) -> Callable[[Function], Function]:
             return replacement(functools.partial(original, **passed), *args, **named)
 
         setattr(find(owner), name, call)
+        replaced.add((owner, name))
         return replacement
 
     return decorate

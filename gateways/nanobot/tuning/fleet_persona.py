@@ -1,10 +1,8 @@
 """Gives the model the bot's persona and skills, and only the tools that the definition opens."""
 
 import functools
-from datetime import datetime
 from pathlib import Path
 from typing import Any, ClassVar
-from zoneinfo import ZoneInfo
 
 from fleet_bot import BOT
 from fleet_inbox import AGENT
@@ -82,7 +80,6 @@ def prompt_for_guests(context: Any, named: dict[str, Any]) -> list[str]:
         parts.append(context._reply_format_for(named["channel"]))
     if BOT.opens("memory"):
         parts.append(context.memory.read_memory())
-    parts.append(f"Today is {datetime.now(ZoneInfo(context.timezone or 'UTC')):%A, %Y-%m-%d}.")
     if summary := named.get("session_summary"):
         parts.append(f"Earlier in this conversation:\n{summary['text']}")
     return parts

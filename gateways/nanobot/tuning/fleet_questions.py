@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from fleet_outbox import AGE_MAX_S, Outbox
+from fleet_books import books
+from fleet_bot import BOT
+from fleet_outbox import AGE_MAX_S, Outbox, is_event
 from fleet_patch import find
 from fleet_service import services
 from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn, storable
@@ -44,6 +46,8 @@ class Question:
     # The parts of an answer that have reached the limit of output tokens.
     answer_so_far: str = ""
     disk_failures: int = 0
+    # Set once the bot has said something.
+    fate: str = ""
 
 
 def key_of(message: Any) -> str:
@@ -55,6 +59,8 @@ def key_of(message: Any) -> str:
 
 
 class Inbox:
+    fate_of_silence: str = "no_reply"
+
     def __init__(self, agent: Any, manager: Any) -> None:
         self.agent: Any = agent
         self.manager: Any = manager
@@ -88,6 +94,7 @@ class Inbox:
             self.forget(key, path)
         else:
             services[message.channel].resume(channel, message)
+            books[message.channel].take(message.chat_id, message.metadata)
             self.keep(message, path, entry | {"attempt": entry["attempt"] + 1})
 
     async def await_room(self) -> None:
@@ -95,8 +102,11 @@ class Inbox:
             await asyncio.sleep(ROOM_PAUSE_S)
 
     def accepts(self, _message: Any, _key: str) -> bool:
-        """The part `guests` replaces this method and the next."""
         return True
+
+    def why_ignored(self, _channel: Any, _sender: object) -> str:
+        """Returns the reason why a channel has not passed a direct message on."""
+        return "stranger"
 
     def is_command(self, message: Any) -> bool:
         return bool(COMMAND.match(message.content))
@@ -105,10 +115,15 @@ class Inbox:
         """Stores a message of a channel and passes it on, unless the message is a repeat."""
         await self.await_room()
         key = key_of(message)
-        if key in self.questions or key in self.store.known or not self.accepts(message, key):
+        book = books[message.channel]
+        book.take(message.chat_id, message.metadata)
+        is_repeat = key in self.questions or key in self.store.known
+        if is_repeat or not self.accepts(message, key):
+            book.close(message.chat_id, "repeat" if is_repeat else "limit")
             return
         # A repeated `/restart` or `/new` would do harm, so a command runs at most once.
         if self.is_command(message):
+            book.close(message.chat_id, "command")
             self.store.remember(key)
             await self.store.written()
             await self.agent.bus.publish_inbound(message)
@@ -216,9 +231,22 @@ class Inbox:
         for key in self.questions.keys() & keys:
             self.say(self.questions[key].message, "", metadata={ENDS: [key]}, event=TurnEnded())
 
-    def end(self, keys: list[str]) -> None:
+    def note_answer(self, answer: Any, keys: list[str]) -> None:
+        """Marks the questions of a text. Without keys, these are all that its chat has open."""
+        is_text = answer.event is None or is_event(answer, "StreamDeltaEvent")
+        if not is_text or not (answer.content.strip() or answer.media):
+            return
+        for key in self.questions.keys() & (keys or self.questions):
+            asked = self.questions[key].message
+            if (asked.channel, asked.chat_id) == (answer.channel, answer.chat_id):
+                self.questions[key].fate = "apology" if answer.content == BOT.apology else "answered"
+
+    def end(self, keys: list[str], fate: str = "") -> None:
         for key in self.questions.keys() & keys:
-            self.forget(key, self.questions.pop(key).path)
+            question = self.questions.pop(key)
+            asked = question.message
+            books[asked.channel].close(asked.chat_id, fate or question.fate or self.fate_of_silence)
+            self.forget(key, question.path)
             spawn(self.store.copied())
 
     def forget(self, key: str, path: Path) -> None:

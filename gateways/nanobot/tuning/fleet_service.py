@@ -3,6 +3,8 @@
 from collections import defaultdict
 from typing import Any, NamedTuple
 
+from fleet_rules import RULES
+
 # The module `fleet_NAME` of each of these channels has the functions `watch` and `guard`.
 WATCHED: tuple[str, ...] = ("telegram", "matrix", "email")
 
@@ -20,7 +22,8 @@ contacts: dict[str, Contact] = {}
 
 def is_final_status(status: object) -> bool:
     """Returns whether an HTTP status refuses a message for good. A new token can end a 401."""
-    return isinstance(status, int) and status < 500 and status not in (401, 408, 429)
+    passing = RULES["outbox"]["passing_statuses"]
+    return isinstance(status, int) and 400 <= status < 500 and status not in passing
 
 
 class Refused(Exception):
@@ -35,6 +38,9 @@ class Service:
     def is_final(self, error: Exception) -> bool:
         """Returns whether the same send would fail again."""
         response = getattr(error, "response", None)
+        # Slack reports most errors with the status 200.
+        if isinstance(reply := getattr(response, "data", None), dict):
+            return reply.get("error") in RULES["outbox"]["slack_refusals"]
         return is_final_status(getattr(error, "status", getattr(response, "status_code", None)))
 
     def demanded_pause_s(self, _error: Exception) -> float:

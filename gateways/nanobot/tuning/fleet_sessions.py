@@ -24,6 +24,8 @@ BY_OWNER: str = "_fleet_owner"
 # The cluster's names for nanobot's channels.
 CHANNEL_NAMES: dict[str, str] = {"email": "mail", "websocket": "api"}
 JOBS: tuple[str, ...] = ("cli", "cron", "dream", "heartbeat", "subagent", "system")
+# The node's trials use the session `fleet-cluster-test`, whose `{session_uuid}` this key has.
+TRIALS: str = "websocket:6be83ac6-2044-4b68-87ae-dc278d018947"
 # The sender of each turn that a scheduled job begins.
 JOB_SENDER: str = "cron"
 # nanobot writes records with these keys for the model, and no guest has seen them.
@@ -140,7 +142,7 @@ class Sessions:
         rows = self.db.execute(f"{SESSIONS} {condition}", values) if self.exists else []
         for key, updated, noted in rows:
             channel, _, place = key.partition(":")
-            if place and channel not in JOBS:
+            if place and channel not in JOBS and key != TRIALS:
                 it = json.loads(noted) if noted else guess_guest(channel, place)
                 about = (it["chat"], true_guest(key, it["guest"]), it["name"], it["route"])
                 yield Session(key, milliseconds(updated), channel, *about)

@@ -7,13 +7,17 @@ until then. Release 0.4.0 kept its waiting messages in the same files.
 
 import asyncio
 import json
+import os
 import time
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+from fleet_books import books
+from fleet_bot import VARIABLE
 from fleet_inbox import inbox
+from fleet_kinds import LEFT, of_telegram
 from fleet_patch import Function, find, replaces, require_attributes
 from fleet_questions import ROOM_PAUSE_S, STORED_MAX
 from fleet_service import Contact, Service, contacts, services
@@ -23,6 +27,7 @@ MODULE: str = "nanobot.channels.telegram.runtime"
 CHANNEL: str = f"{MODULE}:TelegramChannel"
 # A bot receives messages if the last of these calls has succeeded.
 VITAL_CALLS: set[str] = {"getMe", "getUpdates", "setWebhook", "deleteWebhook"}
+FURTHER_UPDATES: list[str] = ["edited_message", "business_message"]
 # After an outage, nanobot would wait for up to 300 s before it connects.
 CONNECT_PAUSE_MAX_S: float = 20
 
@@ -43,6 +48,12 @@ def watch() -> None:
             raise
         contacts["telegram"] = Contact()
         return result
+
+
+def place_of(update: Any) -> tuple[str, int]:
+    """Returns the chat and the id under which the books know an update."""
+    message = update.message
+    return (str(message.chat_id), message.message_id) if message else ("", update.update_id)
 
 
 class Updates(asyncio.Queue[Any]):
@@ -88,8 +99,18 @@ class Updates(asyncio.Queue[Any]):
                     self.keep(update, entry["attempt"] + 1)
                 else:
                     reason = f"the gateway has ended {ATTEMPTS_MAX} times with the message"
-                    inbox().outbox.give_up("telegram", update.effective_chat.id, reason)
+                    inbox().outbox.give_up("telegram", place_of(update)[0], reason)
                     self.store.remove(path)
+
+    def why_ignored(self, update: Any) -> str:
+        if not update.message:
+            return str(update.api_kwargs.get(LEFT))
+        if update.message.chat.type != "private":
+            return "group"
+        # The channel passes an album on under the id of its first photo.
+        if update.message.media_group_id:
+            return "merged"
+        return inbox().why_ignored(self.channel, update.message.chat_id)
 
     async def release(self, update: Any) -> None:
         """Deletes an update once the channel has made a question of it, or has ignored it."""
@@ -102,6 +123,7 @@ class Updates(asyncio.Queue[Any]):
             self.store.remember(fingerprint(update.to_dict()))
             self.store.remove(self.path_of(update))
             del self.arrivals[update.update_id]
+            books["telegram"].close_unless_taken(*place_of(update), self.why_ignored(update))
 
 
 class Telegram(Service):
@@ -120,21 +142,25 @@ class Telegram(Service):
         return list(self.updates.arrivals.values()) if self.updates else []
 
 
-def with_contact_as_text(update: Any) -> Any:
-    """nanobot would drop a shared contact without a trace."""
-    contact = update.message and update.message.contact
-    if not contact:
-        return update
-    parts = filter(None, (contact.first_name, contact.last_name, contact.phone_number))
-    fields = update.to_dict()
-    fields["message"]["text"] = f"[contact: {' '.join(parts)}]"
-    return update.de_json(fields, update.get_bot())
+def read_all_kinds() -> None:
+    # Before the parser, because the library stops polling at a kind that it cannot parse.
+    @replaces("telegram:Update", "de_json")
+    def parse(original: Function, data: dict[str, Any], bot: Any = None) -> Any:
+        return original(of_telegram(data), bot)
+
+    def subscribe(original: Function, *args: Any, allowed_updates: list[str], **named: Any) -> Any:
+        return original(*args, allowed_updates=[*allowed_updates, *FURTHER_UPDATES], **named)
+
+    if VARIABLE in os.environ:
+        replaces("telegram.ext:Updater", "start_polling")(subscribe)
+        replaces("telegram.ext:Updater", "start_webhook")(subscribe)
 
 
 def guard() -> None:
     require_attributes(CHANNEL, "_inbound_workers", "_media_group_tasks")
     find(MODULE).RESTART_BACKOFF_MAX_SECONDS = CONNECT_PAUSE_MAX_S
     telegram = Telegram()
+    read_all_kinds()
 
     @replaces(CHANNEL, "start")
     async def make_queue(original: Function, channel: Any) -> None:
@@ -153,7 +179,9 @@ def guard() -> None:
 
     @replaces("telegram.ext:Application", "process_update")
     async def process(original: Function, application: Any, update: Any) -> None:
-        await original(application, with_contact_as_text(update))
+        if update.message or LEFT in update.api_kwargs:
+            books["telegram"].arrive(*place_of(update))
+        await original(application, update)
         if telegram.updates:
             spawn(telegram.updates.release(update))
 

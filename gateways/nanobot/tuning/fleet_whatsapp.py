@@ -1,19 +1,63 @@
-"""Lets the bot answer the WhatsApp messages that were written during its absence.
+"""Lets the bot answer each WhatsApp message, of any kind, and also from its absence.
 
 The library, which is written in Go, acknowledges by itself. So this channel has no promise.
 """
 
+import re
 from typing import Any
 
-from fleet_patch import Function, replaces, require_attributes
+from fleet_books import books
+from fleet_kinds import NOTES, describe, of_whatsapp
+from fleet_patch import Function, find, replaces, require_attributes
+from fleet_service import Service, is_final_status, services
+from fleet_store import warn
 
 CHANNEL: str = "nanobot.channels.whatsapp.runtime:WhatsAppChannel"
+DIRECT_SERVERS: tuple[str, ...] = ("s.whatsapp.net", "lid")
+
+
+class WhatsApp(Service):
+    def is_final(self, error: Exception) -> bool:
+        status = re.search(r"server returned error (\d+)", str(error))
+        return bool(status and is_final_status(int(status[1])))
+
+
+async def pass_on(handle: Function, channel: Any, client: Any, event: Any) -> bool:
+    """Gives the channel a message in a form that it reads. Returns False for a notice."""
+    codec = find("google.protobuf.json_format")
+    if not (content := of_whatsapp(codec.MessageToDict(event.Message))):
+        return False
+    event.Message.Clear()
+    codec.ParseDict(content, event.Message)
+    try:
+        await handle(channel, client, event)
+    except Exception as error:  # noqa: BLE001
+        warn(f"a file from WhatsApp is missing: {type(error).__name__}")
+        # After a failed download, the channel would drop the caption, too.
+        channel._processed_message_ids.pop(event.Info.ID, None)
+        event.Message.Clear()
+        event.Message.conversation = f"{describe(content)} [its file{NOTES['unseen']}]"
+        await handle(channel, client, event)
+    return True
+
+
+async def receive(original: Function, channel: Any, client: Any, event: Any) -> None:
+    source = event.Info.MessageSource
+    if source.IsFromMe or event.Info.ID in channel._processed_message_ids:
+        return
+    channel._started_at = 0
+    chat = f"{source.Chat.User}@{source.Chat.Server}"
+    # The channel also passes the message of a stranger on.
+    fate = "unexplained" if source.Chat.Server in DIRECT_SERVERS else "group"
+    books["whatsapp"].arrive(chat, event.Info.ID)
+    try:
+        if not await pass_on(original, channel, client, event):
+            fate = "notice"
+    finally:
+        books["whatsapp"].close_unless_taken(chat, event.Info.ID, fate)
 
 
 def guard() -> None:
-    require_attributes(CHANNEL, "_started_at")
-
-    @replaces(CHANNEL, "_handle_neonize_message")
-    def ignore_age(original: Function, channel: Any, *args: Any) -> Any:
-        channel._started_at = 0
-        return original(channel, *args)
+    require_attributes(CHANNEL, "_started_at", "_processed_message_ids")
+    replaces(CHANNEL, "_handle_neonize_message")(receive)
+    services["whatsapp"] = WhatsApp()

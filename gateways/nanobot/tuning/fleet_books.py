@@ -1,0 +1,88 @@
+"""Counts what becomes of each message: it is answered, it waits, or it is left for a reason.
+
+A message counts from the moment at which the service's library hands it over. So a message that
+nanobot drops shows as unexplained, whatever the cause. The node decides what is a problem.
+"""
+
+import time
+from collections import Counter, defaultdict
+from typing import Any
+
+from fleet_rules import RULES
+from fleet_store import warn
+
+LIMITS: dict[str, int] = RULES["counts"]
+
+
+class Streaks(dict[str, tuple[int, float]]):
+    """By chat: how often something has happened in a row, and when it happened last."""
+
+    def add(self, chat: str) -> None:
+        self[chat] = (self.pop(chat, (0, 0))[0] + 1, time.time())
+        if len(self) > LIMITS["chats_max"]:
+            del self[next(iter(self))]
+
+    def recent(self, length_min: int = 1) -> int:
+        since = time.time() - LIMITS["remembered_s"]
+        return sum(length >= length_min and at > since for length, at in self.values())
+
+
+class Book:
+    """The messages of one channel."""
+
+    def __init__(self) -> None:
+        self.received: int = 0
+        self.fates: Counter[str] = Counter()
+        # The chat and the id of each message that the channel has not passed on yet.
+        self.arriving: set[tuple[str, str]] = set()
+        self.unexplained: Streaks = Streaks()
+        self.apologies: Streaks = Streaks()
+        self.apologies_since_answer: Streaks = Streaks()
+        self.refusals: Streaks = Streaks()
+
+    def arrive(self, chat: str, name: object) -> None:
+        self.received += (chat, str(name)) not in self.arriving
+        self.arriving.add((chat, str(name)))
+
+    def take(self, chat: str, metadata: dict[str, Any]) -> None:
+        """Notes that the channel has passed a message on. `close` must follow."""
+        name = metadata.get("event_id") or metadata.get("message_id")
+        self.arrive(chat, name)
+        self.arriving.remove((chat, str(name)))
+
+    def close_unless_taken(self, chat: str, name: object, fate: str) -> None:
+        if (chat, str(name)) in self.arriving:
+            self.arriving.remove((chat, str(name)))
+            self.close(chat, fate)
+
+    def close(self, chat: str, fate: str) -> None:
+        self.fates[fate] += 1
+        if fate == "unexplained":
+            warn(f"chat {chat} has a message that nanobot has dropped")
+            self.unexplained.add(chat)
+        elif fate == "apology":
+            self.apologies.add(chat)
+            self.apologies_since_answer.add(chat)
+        elif fate in ("answered", "blocked", "taken_over"):
+            self.unexplained.pop(chat, None)
+            self.apologies.pop(chat, None)
+        if fate == "answered":
+            self.apologies_since_answer.clear()
+
+    def count_apology_chats(self) -> int:
+        chats = self.apologies_since_answer.recent()
+        limit = LIMITS["apologies_in_a_row"]
+        return chats if chats >= limit else self.apologies.recent(limit)
+
+    def report(self) -> dict[str, object]:
+        return {
+            "received": self.received,
+            "answered": self.fates["answered"],
+            "left": {fate: count for fate, count in self.fates.items() if fate != "answered"},
+            "unexplained_chats": self.unexplained.recent(),
+            "apology_chats": self.count_apology_chats(),
+            "refused_chats": self.refusals.recent(),
+        }
+
+
+books: defaultdict[str, Book] = defaultdict(Book)

@@ -1,0 +1,67 @@
+"""The inbox of a bot, which adds the rules for guests to the way of each message."""
+
+from datetime import datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import fleet_admission
+from fleet_attachments import words_of_all
+from fleet_bot import BOT
+from fleet_controls import controls, keep_forgetting, keep_unanswered
+from fleet_patch import find
+from fleet_questions import KEY, Inbox, Question
+from fleet_store import spawn, warn
+
+ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
+
+
+class BotInbox(Inbox):
+    # Only a command or a tool can end a turn without an answer.
+    fate_of_silence = "no_reply" if BOT.opens("commands") or BOT.opens("sessions") else "unexplained"
+
+    async def load(self) -> None:
+        self.agent.register_runtime_context_provider(self.local_time)
+        await super().load()
+        if BOT.forget_after_s:
+            spawn(keep_forgetting())
+
+    async def local_time(self, _request: Any) -> Any:
+        zone = self.agent.context.timezone or "UTC"
+        text = f"[{datetime.now(ZoneInfo(zone)):%a %Y-%m-%d %H:%M} {zone}]"
+        return find("nanobot.runtime_context:RuntimeContextBlock")("time", text)
+
+    def accepts(self, message: Any, key: str) -> bool:
+        return fleet_admission.accepts(self, message, key)
+
+    def why_ignored(self, channel: Any, sender: object) -> str:
+        return fleet_admission.why_refused(channel, sender) or "unexplained"
+
+    def is_command(self, message: Any) -> bool:
+        """`/start` is a question like any other, so the inbox must keep it until its answer."""
+        if controls().silences(message):
+            return False
+        text = find("nanobot.agent.loop:command_text")(message)
+        return self.agent.commands.command_name(text) is not None
+
+    async def publish(self, question: Question) -> None:
+        message = question.message
+        # A turn that the disk has ended has the words already.
+        if not question.disk_failures:
+            message.content += await words_of_all(message.media)
+        async with controls().lock:
+            if message.metadata[KEY] not in self.questions:
+                return
+            if controls().silences(message):
+                await keep_unanswered(message)
+            else:
+                await super().publish(question)
+
+    async def after_step(self, step: Any) -> None:
+        """Names a model's error, whose words nanobot hides because they can quote a guest."""
+        if BOT.has_guests and step.response and step.response.finish_reason == "error":
+            codes = [getattr(step.response, it, None) for it in ERROR_CODES]
+            warn(f"the model has failed: {' '.join(str(it) for it in codes if it)}")
+        # nanobot would join the unanswered message to each later one.
+        if step.stop_reason == "empty_final_response":
+            step.messages.append({"role": "assistant", "content": BOT.apology})
+        await super().after_step(step)
