@@ -117,6 +117,12 @@ install_tuning() {
       place=$1/node_modules/openclaw/dist/extensions/fleet-guests/${file##*/}
     cmp -s "$file" "$place" || { install -D -m 755 "$file" "$place.new" && mv -T "$place.new" "$place"; }
   done
+  # 2026.9.5 refuses this key of a bot, even in commands that run without the tuning.
+  for file in "$1"/node_modules/openclaw/dist/zod-schema-*.mjs; do
+    if grep -qs '^const SessionSchema = ' "$file" && ! grep -q notifyOnCreate "$file"; then
+      sed -i 's/^const SessionSchema = .*({$/& notifyOnCreate: boolean().optional(),/' "$file"
+    fi
+  done
   place=$1/tuning/fitting
   "$1/node" "$1/tuning/parts.cjs" >"$place.$$" || die "cannot find the parts of the tuning that fit $1"
   chmod 644 "$place.$$"

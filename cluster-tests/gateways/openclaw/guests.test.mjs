@@ -1,4 +1,4 @@
-// Tests the tuning `guests` through its plugin hooks, without OpenClaw. `guests.mjs` has a gateway.
+// Tests the tuning `guests` through its plugin hooks, without OpenClaw.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import fs from "node:fs";

@@ -139,7 +139,7 @@ test("pauses grow, and an answer ends after 24 hours", async () => {
   });
   addFailed(outbox, "ada", "hello");
   await pass(100);
-  assert.deepEqual(timesS, [2, 6, 14, 30, 60, 90]);
+  assert.deepEqual(timesS, [2, 6, 14, 30, 50, 70, 90]);
   await pass(25 * 3600, 30);
   assert.ok(timesS.length < 200 && timesS.at(-1) > 23 * 3600 && timesS.at(-1) <= 24 * 3600);
   assert.equal(outbox.refused.get("telegram default"), 1);

@@ -8,6 +8,7 @@
  * @property {string[]} allow
  * @property {number} guest_messages_per_day
  * @property {number} [forget_after_s]
+ * @property {string} [transcription]
  * @property {Record<string, string[]>} me the owner's ids by channel
  */
 

@@ -122,7 +122,7 @@ const replyThroughOutbox = (deliver, turn) => async (payload, info, ...rest) => 
   const batch = batchOfReply(turn, payload, info.kind);
   if (!batch) return deliver(payload, info, ...rest);
   const answer = outbox().add(batch);
-  const finish = () => outbox().records.delete(answer.id);
+  const finish = () => outbox().finish(answer);
   try {
     await outbox().flush(batch);
     const result = await runAttempt(answer, "reply", () => deliver(payload, info, ...rest));
@@ -162,7 +162,7 @@ const batchThroughOutbox = (send) => async (call, deliver, ...rest) => {
   };
   try {
     const result = await runAttempt(answer, "batch", () => send(call, deliverOnce, ...rest));
-    outbox().records.delete(answer.id);
+    outbox().finish(answer);
     return result;
   } catch (error) {
     repeatLater(answer, error);
@@ -183,6 +183,10 @@ const sendMessageBatch = (send) => async (call, ...rest) => {
   return guestReplies.sendChecked(() => batchThroughOutbox(send)(call, ...rest));
 };
 
+/** @type {(send: Function) => Function} OpenClaw 2026.9.5 has no `sendMessageBatch`. */
+const withDurableMessageSendContextCore = (send) => (call, ...rest) =>
+  sendMessageBatch((batch, deliver) => deliver(batch))(call, (batch) => send(batch, ...rest));
+
 /**
  * Wraps the function that notes the state of an answer in its session.
  * @type {(settle: Function) => Function}
@@ -199,4 +203,5 @@ function settlePendingFinalDelivery(settle) {
 
 module.exports = {
   currentAttempt, deliverReply, isSendingIn, outbox, sendMessageBatch, settlePendingFinalDelivery,
+  withDurableMessageSendContextCore,
 };

@@ -16,10 +16,13 @@ const STATE = `${process.env.HOME}/.openclaw/state/openclaw.sqlite`;
 const RETRY_MS = 100;
 // A reader may hold its snapshot for 20 s.
 const ATTEMPTS_MAX = 250;
+// 2026.9.5 lacks the table whose trigger clears this search index.
+const IS_LOOSE_INDEX = `t.name = 'session_transcript_fts'
+  AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'session_transcript_fts_rows')`;
 // Tables are found by their columns, so that a further table of a later version is covered, too.
 const COLUMNS = `SELECT t.name AS "table", c.name AS "column"
   FROM pragma_table_list t, pragma_table_info(t.name) c
-  WHERE t.type = 'table'
+  WHERE (t.type = 'table' OR (${IS_LOOSE_INDEX}))
     AND c.name IN ('session_key', 'session_id', 'child_session_key', 'requester_session_key')`;
 const SEARCH_INDEXES = "SELECT name FROM sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL%USING fts5%'";
 const OPEN_WINDOW =

@@ -20,6 +20,7 @@ const { SessionStore, listDatabases } = require("./session-store.cjs");
 const { erasing, takeovers } = require("./silence.cjs");
 const { endTurns } = require("./takeover.cjs");
 const { isInTurn, noteAborted } = require("./unanswered.cjs");
+const { hiddenId } = require("./whatsapp-numbers.cjs");
 
 /** @typedef {import("./session-store.cjs").Session} Session */
 
@@ -61,6 +62,7 @@ function chatOf(guest) {
     return { channel, isNamedIn: () => false };
   }
   // WhatsApp addresses most people by a second id, which hides the number.
+  if (channel === "whatsapp" && hiddenId(ids[0])) ids.push(hiddenId(ids[0]));
   const mappings = `.openclaw/credentials/whatsapp/*/lid-mapping-${ids[0]}.json`;
   for (const file of channel === "whatsapp" ? find(mappings) : []) {
     ids.push(JSON.parse(fs.readFileSync(file, "utf8")));

@@ -8,6 +8,7 @@
 // Each check comes before the outbox, so a repeated send needs none.
 "use strict";
 const { AsyncLocalStorage } = require("node:async_hooks");
+const { bookOf } = require("./books.cjs");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { ModelTexts } = require("./model-texts.cjs");
@@ -158,6 +159,7 @@ function checkMessage({ to, metadata }, { channelId }) {
   if (isSilentTo(`telegram:${to}`)) return { cancel: true };
   // Telegram's plugin has a text of its own for a turn that ends without a reply.
   remember(owedChats, String(to));
+  bookOf(channelId).close("apology", (it) => it.chat === String(to));
   return { content: BOT.apology };
 }
 
@@ -169,8 +171,24 @@ function noteMessage({ message: { role, provider, stopReason, content } }, { ses
   modelTexts().add(sessionKey, content.map((it) => (it.type === "text" ? it.text : "")).join(""));
 }
 
+/**
+ * Gives a failed turn a text. Without one, OpenClaw sends the refused message as a part of each
+ * later turn, where the node cannot leave it out.
+ * @type {(event: { message: any }) => object | undefined}
+ */
+function endFailedTurn({ message }) {
+  // Only an owner's model may choose to say nothing.
+  const endings = HAS_GUESTS ? ["error", "stop", "length"] : ["error"];
+  if (!endings.includes(message.stopReason) || !Array.isArray(message.content)) return undefined;
+  const isBlank = (it) => it.type === "thinking" || it.text?.trim() === "";
+  if (!message.content.every(isBlank)) return undefined;
+  const content = [{ type: "text", text: BOT.apology }];
+  return { message: { ...message, stopReason: "error", content } };
+}
+
 /** @type {(api: any) => void} */
 function register(api) {
+  api.on("before_message_write", endFailedTurn);
   api.on("reply_payload_sending", ({ payload, ...origin }) => {
     if (origin.channel === "webchat") return undefined;
     if (!HAS_GUESTS) {

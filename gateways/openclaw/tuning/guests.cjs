@@ -6,16 +6,16 @@
 const fs = require("node:fs");
 const path = require("node:path");
 const arrivals = require("./arrivals.cjs");
+const { bookOf } = require("./books.cjs");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { DailyLimit, GUESTS_MAX } = require("./guest-limit.cjs");
+const prompt = require("./guest-prompt.cjs");
 const replies = require("./guest-replies.cjs");
 const { isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
+const transcription = require("./transcription.cjs");
 
 const { HOME } = process.env;
 const WORKSPACE = `${HOME}/workspace`;
-// The other files of a workspace have notes from earlier chats, or the ritual of a first start.
-const INSTRUCTIONS = ["AGENTS.md", "SOUL.md", "IDENTITY.md"];
-const MEMORIES = ["MEMORY.md", "USER.md"];
 const MODEL_COMMAND = /^\/models?( +[^\s/]\S*)?$/;
 
 /** @type {DailyLimit | undefined} */
@@ -80,8 +80,11 @@ async function claimMessage(message) {
   const { channel, senderId, sessionKey } = message;
   if (channel === "webchat") return undefined;
   const { id, media } = arrivals.admit(message);
+  const entry = bookOf(channel).take(senderId, id, sessionKey);
+  const leave = (reason) => bookOf(channel).close(reason, (it) => it === entry);
   const isDropped = isBlocked(`${channel}:${senderId}`);
   if (!isDropped && takeovers().all.has(sessionKey)) {
+    leave("taken_over");
     // After an error of this hook, OpenClaw would begin a turn.
     await require("./takeover.cjs").storeArrivals(sessionKey).catch((error) => {
       console.error(`a message for the owner is only in memory until the next: ${error.message}`);
@@ -90,6 +93,7 @@ async function claimMessage(message) {
   }
   const claim = isDropped ? { handled: true } : HAS_GUESTS && (await countMessage(message));
   if (!claim) return undefined;
+  leave(isDropped ? "blocked" : "limit");
   arrivals.remove(sessionKey, id);
   // No transcript names these files, so no erasure would find them.
   require("./erasure.cjs").deleteMedia(media);
@@ -106,13 +110,6 @@ function readOnlySkills({ params }) {
     `${fs.realpathSync(named)}/`.startsWith(`${fs.realpathSync(WORKSPACE)}/skills/`);
   if (isSkill) return { params: { ...params, path: named } };
   return { block: true, blockReason: `No such file in ${WORKSPACE}/skills.` };
-}
-
-/** @type {(event: { context: { bootstrapFiles: Record<string, any>[] } }) => void} */
-function chooseInstructions({ context }) {
-  const names = allowsAny("memory") ? [...INSTRUCTIONS, ...MEMORIES] : INSTRUCTIONS;
-  context.bootstrapFiles =
-    context.bootstrapFiles.filter(({ name, missing }) => !missing && names.includes(name));
 }
 
 /** @type {(config: any) => object | undefined} */
@@ -132,10 +129,11 @@ function register(api) {
   api.on("before_message_write", arrivals.noteStored);
   api.on("llm_output", ({ usage }, run) => limit?.addUsage(payers.get(run.sessionKey), usage));
   replies.register(api);
+  if (BOT.transcription) transcription.register(api);
   if (!HAS_GUESTS) return;
   // These traces would be nine tenths of the database, which each erasure writes anew.
   process.env.OPENCLAW_TRAJECTORY ??= "0";
-  api.registerHook("agent:bootstrap", chooseInstructions, { name: "fleet-guests" });
+  prompt.register(api);
   if (!allowsAny("files", "shell")) {
     api.on("before_tool_call", readOnlySkills, { matcher: ["read", "ls"] });
   }

@@ -2,6 +2,8 @@
 // `ws`. The host's requests are in crates/definition/runtimes/openclaw.toml.
 "use strict";
 const { hash } = require("node:crypto");
+const { bookOf } = require("./books.cjs");
+const { BOT } = require("./bot.cjs");
 const { outbox } = require("./delivery.cjs");
 const { importSdk } = require("./helpers.cjs");
 const retention = require("./retention.cjs");
@@ -43,7 +45,9 @@ function addDelivery(channels, applied) {
     for (const [id, account] of Object.entries(accounts)) {
       const own = all.filter((it) => it.channel === channel && accountOf(it, accounts) === id);
       const [oldest] = own;
+      const spooledMs = Math.min(...own.map((it) => it.spooledMs ?? Infinity));
       account.fleet = {
+        counts: BOT && id === accountOf({}, accounts) ? bookOf(channel).report(spooledMs) : undefined,
         promised: PROMISED.includes(channel) && applied.includes(channel),
         unanswered: own.length,
         stalled_ms: oldest && Math.max(0, Date.now() - oldest.progressMs),

@@ -246,6 +246,7 @@ class Module {
       this.#importByNode ??= importerAt(this.meta.filename);
       return this.#importByNode(specifier, attributes);
     }
+    /** @type {Module} */
     const imported = moduleAt(id);
     // Timers, such as the heartbeat of OpenClaw's lease, must get their turn between imports.
     await (imported.#hasRunEffects ? undefined : nextTurn());

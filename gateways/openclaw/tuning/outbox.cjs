@@ -5,7 +5,10 @@
 "use strict";
 const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomUUID } = require("node:crypto");
+const { bookOf, closeSession } = require("./books.cjs");
+const { BOT } = require("./bot.cjs");
 const { Records, nextTimeMs } = require("./records.cjs");
+const { outbox: LIMITS } = require("./rules.json");
 const { classify, pauseMs } = require("./send-failures.cjs");
 const { noteSent } = require("./unsent.cjs");
 
@@ -30,10 +33,10 @@ const { noteSent } = require("./unsent.cjs");
  */
 
 const AGE_MAX_MS = 24 * 3_600_000;
-const ANSWERS_MAX = 10_000;
+const ANSWERS_MAX = LIMITS.answers_max;
 const PARTIAL_SENDS_MAX = 5;
 // After so many failures, the fault may lie in the answer, so later answers no longer wait for it.
-const FAILURES_IN_ORDER_MAX = 5;
+const FAILURES_IN_ORDER_MAX = LIMITS.failures_in_order_max;
 // A timer would otherwise inherit the context of a turn, whose rights end with the turn.
 const outsideTurns = AsyncLocalStorage.snapshot();
 
@@ -59,7 +62,15 @@ class Outbox {
   add(batch) {
     const answer = { id: randomUUID(), atMs: nextTimeMs(), batch, failures: 0, partialSends: 0 };
     this.records.put(answer);
+    const said = batch.payloads.find((it) => it.text || it.mediaUrl || it.mediaUrls?.length);
+    if (said) closeSession(batch.session?.key, said.text === BOT?.apology ? "apology" : "answered");
     return answer;
+  }
+
+  /** @type {(answer: Answer) => void} Ends an answer that its service has accepted. */
+  finish({ id, batch }) {
+    if (this.records.all.has(id)) bookOf(batch.channel).refusals.clear();
+    this.records.delete(id);
   }
 
   /** @type {(id: string, batch: Batch) => void} Stores an answer, and makes all its attempts. */
@@ -78,6 +89,9 @@ class Outbox {
 
   /** @type {(batch: Batch) => Promise<void>} Tries the waiting answers of the batch's chat now. */
   async flush(batch) {
+    // A round that is still under way may hang in an outage that has ended since.
+    const running = this.#chats.get(chatOf(batch))?.round;
+    if (running) await running;
     const chat = this.#chats.get(chatOf(batch));
     if (chat) await (chat.round ??= outsideTurns(() => this.#runRound(chat, batch)));
   }
@@ -132,7 +146,7 @@ class Outbox {
     try {
       await this.#send(answer);
       noteSent(answer.id);
-      this.records.delete(answer.id);
+      this.finish(answer);
     } catch (error) {
       return this.#noteFailure(answer, error);
     }
@@ -142,6 +156,7 @@ class Outbox {
   #noteFailure(answer, error) {
     if (answer.isDropped) return undefined;
     const { isFinal, detail, waitMs } = classify(error);
+    if (isFinal) bookOf(answer.batch.channel).refusals.add(answer.batch.to);
     if (isFinal) return this.#abandon(answer, `it was refused for good (${detail})`);
     if (answer.partialSends >= PARTIAL_SENDS_MAX) {
       return this.#abandon(answer, `only its beginning arrives (${detail})`);

@@ -13,6 +13,7 @@ const path = require("node:path");
  * @property {string} [plugin] in place of `prefix`: the plugin with the module, in any folder
  * @property {string} text text that the module must contain
  * @property {string} [to] replacement, in which `$&` stands for the text; none to change nothing
+ * @property {Edit} [earlier] the form of the edit for 2026.9.5
  *
  * @typedef {object} Hook wraps an export of a library, and needs no text
  * @property {string} library
@@ -66,8 +67,20 @@ const PARTS = {
   // `delivery.cjs`, `stranded.cjs`, `stopping.cjs` and `host-reports.cjs` explain this part.
   delivery: {
     edits: [
-      { prefix: "lifecycle-", ...wrap("async function deliverReply", "delivery", "params") },
-      { prefix: "send-", ...wrap("async function sendMessageBatch", "delivery") },
+      {
+        prefix: "lifecycle-",
+        ...wrap("async function deliverReply", "delivery", "params"),
+        earlier: {
+          text: "\tdeliver: async (payload, info) => {",
+          to: `deliver: ${own("delivery")}.deliverReply((...call) => args.deliver(...call), params),
+            unwrapped: args.deliver = async (payload, info) => {`,
+        },
+      },
+      {
+        prefix: "send-",
+        ...wrap("async function sendMessageBatch", "delivery"),
+        earlier: wrap("async function withDurableMessageSendContextCore", "delivery"),
+      },
       {
         prefix: "delivery-completion-",
         ...wrap("async function settlePendingFinalDelivery", "delivery"),
@@ -107,7 +120,7 @@ const PARTS = {
       library: "grammy",
       module: "out/bot.js",
       to: `$&\nexports.Bot.prototype.handleUpdate =
-        ${own("silence")}.handleUpdate(exports.Bot.prototype.handleUpdate);
+        ${own("reception")}.handleUpdate(exports.Bot.prototype.handleUpdate);
         exports.Bot.prototype.init = ${own("accounts")}.init(exports.Bot.prototype.init);`,
     }],
   },
@@ -331,7 +344,8 @@ function findFitting(names) {
     });
     // A text that occurs twice may mean something else at one of its places.
     const fits = edit.to === undefined ? places.length > 0 : places.length === 1;
-    return fits ? { ...edit, file: fs.realpathSync(places[0]) } : undefined;
+    if (fits) return { ...edit, file: fs.realpathSync(places[0]) };
+    return edit.earlier && locate({ prefix: edit.prefix, ...edit.earlier });
   };
   const known = modules.registerHooks ? names.filter((name) => Object.hasOwn(PARTS, name)) : [];
   const located = known.filter((name) => fitsVersion(PARTS[name]))

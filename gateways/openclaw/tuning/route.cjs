@@ -13,16 +13,27 @@ const PROVIDERS = {
   openai: "https://api.openai.com/v1",
 };
 
+/** @type {Record<string, string>} The provider `fleet` names one of these in its header `MARK`. */
+const COMPATIBLE = {
+  deepseek: "https://api.deepseek.com/v1",
+  gemini: "https://generativelanguage.googleapis.com/v1beta/openai",
+  groq: "https://api.groq.com/openai/v1",
+  mistral: "https://api.mistral.ai/v1",
+  openrouter: "https://openrouter.ai/api/v1",
+};
+const MARK = "x-fleet-provider";
+
 /**
  * Returns the variables for the references in a configuration.
- * @param {{ models?: { providers?: Record<string, { baseUrl?: unknown }> } } | null} config
+ * @param {{ models?: { providers?: Record<string, any> } } | null} config
  * @param {NodeJS.ProcessEnv} environment
  * @returns {NodeJS.ProcessEnv}
  */
 function withProviderUrl(config, environment) {
   const name = Object.keys(PROVIDERS).find((name) =>
     String(config?.models?.providers?.[name]?.baseUrl).startsWith("${FLEET_MODEL_URL}"));
-  return name ? { ...environment, FLEET_MODEL_URL: PROVIDERS[name] } : environment;
+  const url = PROVIDERS[name] ?? COMPATIBLE[config?.models?.providers?.fleet?.headers?.[MARK]];
+  return url ? { ...environment, FLEET_MODEL_URL: url } : environment;
 }
 
 /**
@@ -33,7 +44,8 @@ function withProviderUrl(config, environment) {
  */
 function throughRoute(call) {
   const url = String(call.url);
-  const base = Object.values(PROVIDERS).find((base) => url.startsWith(`${base}/`));
+  const bases = Object.values({ ...COMPATIBLE, ...PROVIDERS });
+  const base = bases.find((base) => url.startsWith(`${base}/`));
   if (!base) return call;
   const headers = call.init?.headers ?? {};
   const entries = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
@@ -41,6 +53,7 @@ function throughRoute(call) {
   return {
     ...call,
     url: FLEET_MODEL_URL + url.slice(base.length),
+    init: { ...call.init, headers: entries.filter(([name]) => name !== MARK) },
     policy: { allowedOrigins: [FLEET_URL] },
     requireHttps: false,
     // The owner's HTTP proxy could not reach this node's loopback.

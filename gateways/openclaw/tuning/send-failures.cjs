@@ -1,5 +1,6 @@
 // Decides whether a failed send is worth another attempt, and when.
 "use strict";
+const { outbox: LIMITS } = require("./rules.json");
 
 /**
  * @typedef {object} Failure
@@ -9,12 +10,12 @@
  */
 
 const CAUSES_MAX = 32;
-const FIRST_PAUSE_MS = 2000;
-const USUAL_PAUSE_MAX_MS = 30_000;
-const PAUSE_MAX_MS = 15 * 60_000;
+const FIRST_PAUSE_MS = LIMITS.first_pause_s * 1000;
+const USUAL_PAUSE_MAX_MS = LIMITS.usual_pause_max_s * 1000;
+const PAUSE_MAX_MS = LIMITS.pause_max_s * 1000;
 // A 401 passes when the owner sets a new token.
-const PASSING_STATUSES = [401, 408, 409, 421, 425, 428, 429];
-const SLACK_REFUSALS = ["channel_not_found", "is_archived", "not_in_channel", "restricted_action"];
+const PASSING_STATUSES = LIMITS.passing_statuses;
+const SLACK_REFUSALS = LIMITS.slack_refusals;
 
 /** @type {(error: unknown) => any[]} */
 function causesOf(error) {
@@ -45,7 +46,7 @@ function classify(error) {
 }
 
 /**
- * Doubles the pause up to 30 s. From an age of 10 minutes on, the pause is a twentieth of the age.
+ * Doubles the pause up to the usual limit, and later up to a twentieth of the age.
  * @type {(failures: number, ageMs: number, waitMs: number) => number}
  */
 function pauseMs(failures, ageMs, waitMs) {

@@ -33,10 +33,13 @@ const ARCHIVED = `SELECT session_key AS key, max(created_at) AS updatedMs
 const ARCHIVES = `SELECT encoding, archive_blob FROM session_transcript_archives
   WHERE session_key = ? ORDER BY created_at`;
 const WINDOWS = "SELECT session_id FROM session_windows WHERE session_key = ? ORDER BY created_at";
-const EVENTS = "SELECT event_json, event_zstd FROM transcript_events WHERE session_id = ?";
+const EVENTS = "SELECT * FROM transcript_events WHERE session_id = ?";
 // OpenClaw's index for searches has a row for each message with a text.
 const COUNT = `SELECT count(*) AS count FROM session_windows
   JOIN session_transcript_fts_rows USING (session_id) WHERE session_key = ?`;
+// OpenClaw 2026.9.5 lacks that table.
+const EARLIER_COUNT = `SELECT count(*) AS count FROM session_windows JOIN transcript_events
+  USING (session_id) WHERE session_key = ? AND event_json ->> '$.message.role' IN ('user', 'assistant')`;
 
 /** @type {() => string[]} */
 const listDatabases = () => (fs.existsSync(AGENTS) ? fs.readdirSync(AGENTS) : [])
@@ -119,7 +122,8 @@ class SessionStore {
 
   /** @type {(session: Session) => number} */
   countMessages({ file, key }) {
-    return this.#prepare(file, COUNT).get(key).count;
+    const query = this.#has(file, "session_transcript_fts_rows") ? COUNT : EARLIER_COUNT;
+    return this.#prepare(file, query).get(key).count;
   }
 
   /** @type {(session: Session, order?: "ASC" | "DESC") => Generator<Entry>} */

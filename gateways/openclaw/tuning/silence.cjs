@@ -37,14 +37,4 @@ const isSilentIn = (key = "") => takeovers().all.has(key) || isBlocked(guestOf(k
 const isSilentTo = (guest) =>
   isBlocked(guest) || takeovers().all.values().some((it) => it.guest === comparable(guest));
 
-/**
- * Wraps the entry of grammY, because Telegram's plugin stores a message and downloads its photo
- * before any plugin hook runs.
- * @type {(handle: Function) => Function}
- */
-const handleUpdate = (handle) => async function handleUnlessBlocked(update, ...rest) {
-  const sender = Object.values(update).find((it) => it?.from)?.from;
-  if (!sender || !isBlocked(`telegram:${sender.id}`)) await handle.call(this, update, ...rest);
-};
-
-module.exports = { blocks, erasing, handleUpdate, isBlocked, isSilentIn, isSilentTo, takeovers };
+module.exports = { blocks, erasing, isBlocked, isSilentIn, isSilentTo, takeovers };

@@ -3,6 +3,7 @@
 "use strict";
 const { hash, randomUUID } = require("node:crypto");
 const arrivals = require("./arrivals.cjs");
+const { closeSession } = require("./books.cjs");
 const { outbox } = require("./delivery.cjs");
 const { callGateway } = require("./gateway-client.cjs");
 const { comparable } = require("./guest-ids.cjs");
@@ -51,6 +52,7 @@ async function storeArrivals(key) {
 async function endTurns(key) {
   await callGateway("sessions.abort", { key, clearQueued: true });
   noteAborted(key);
+  closeSession(key, takeovers().all.has(key) ? "taken_over" : "blocked");
 }
 
 /** @type {(request: { conversation: string }) => Promise<void>} */

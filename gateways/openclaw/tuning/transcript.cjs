@@ -19,6 +19,8 @@ const { undelivered } = require("./unsent.cjs");
 const OWNER = { provider: "fleet-cluster", model: "owner" };
 /** Precedes the outbox's id in the idempotency key of an owner's answer. */
 const OWNER_KEY = "fleet-owner:";
+/** Marks a text beside the call of a tool, which is no answer yet. JSON leaves the mark out. */
+const IS_REMARK = Symbol("remark");
 const TEXT_MAX = 64_000;
 const TOOL_TEXT_MAX = 4000;
 // With this limit, the largest message still fits into a response.
@@ -85,7 +87,7 @@ function toMessages(entries) {
       calls.set(id, { name: cut(String(name), TOOL_TEXT_MAX), arguments: shown, result: "" });
       messages.at(-1).tool_calls.push(calls.get(id));
     }
-    Object.assign(messages.at(-1), { at_ms: atMs, text });
+    Object.assign(messages.at(-1), { at_ms: atMs, text, [IS_REMARK]: blocks.length > 0 });
     if (message.idempotencyKey?.startsWith(OWNER_KEY)) {
       messages.at(-1).undelivered = undelivered(message.idempotencyKey.slice(OWNER_KEY.length));
     }
@@ -110,14 +112,14 @@ class Activity {
   /** @type {(guest: string, messages: Message[]) => void} */
   add(guest, messages) {
     let askedMs;
-    for (const { author, at_ms: atMs, text } of messages) {
+    for (const { author, at_ms: atMs, text, [IS_REMARK]: isRemark } of messages) {
       const isInside = atMs >= this.#period.from_ms && atMs < this.#period.to_ms;
       if (author === "guest") {
         askedMs ??= atMs;
         if (!isInside) continue;
         this.#guests.add(guest);
         this.#messages += 1;
-      } else if (text && askedMs !== undefined) {
+      } else if (text && !isRemark && askedMs !== undefined) {
         if (isInside) this.#waitsMs.push(Math.max(0, atMs - askedMs));
         askedMs = undefined;
       }

@@ -10,6 +10,7 @@ const fs = require("node:fs");
  * @property {"turn" | "send" | "unreadable"} cause
  * @property {number} progressMs time of the last progress
  * @property {string} [detail]
+ * @property {number} [spooledMs]
  *
  * @typedef {{ channel: string, accountId: string, id: string }} Chat
  *
@@ -115,6 +116,7 @@ function listSpooled() {
     cause: "turn",
     progressMs: Math.max(row.received_at, row.attempts > 0 ? 0 : anyProgressMs),
     detail: "the turn has not begun",
+    spooledMs: row.received_at,
   }));
 }
 

@@ -1,11 +1,16 @@
 // Puts the inbox and the sender between Baileys, WhatsApp's library, and OpenClaw's plugin.
 "use strict";
 const { hash } = require("node:crypto");
+const { bookOf } = require("./books.cjs");
+const { BOT } = require("./bot.cjs");
 const { withoutDirectSends } = require("./guest-replies.cjs");
+const { ofWhatsApp } = require("./message-kinds.cjs");
+const { countArrival } = require("./reception.cjs");
 const { Records } = require("./records.cjs");
 const { isBlocked } = require("./silence.cjs");
 const { noteReadable, noteUnreadable } = require("./unanswered.cjs");
 const { Inbox } = require("./whatsapp-inbox.cjs");
+const { madeUpNumber, sendToTrueAddresses } = require("./whatsapp-numbers.cjs");
 const { Sender } = require("./whatsapp-sender.cjs");
 
 /**
@@ -16,11 +21,28 @@ const { Sender } = require("./whatsapp-sender.cjs");
 
 // The spool remembers ids for 7 days, so an older message could get a second answer.
 const AGE_MAX_MS = 6 * 24 * 3_600_000;
+const VERSION_TIMEOUT_MS = 20_000;
 
 /** @type {Map<string, { arrivals: Records, sender: Sender }>} Linked devices by their folders. */
 const devices = new Map();
 /** @type {WeakMap<Socket, Protection>} */
 const protections = new WeakMap();
+
+/**
+ * Returns the newest known version of the client, and asks WhatsApp for the next connection. Baileys
+ * asks only GitHub, which `allowed_hosts` may forbid, and WhatsApp refuses an old version.
+ * @type {(baileys: Baileys, stated?: number[]) => number[]}
+ */
+function newestVersion(baileys, stated = baileys.DEFAULT_CONNECTION_CONFIG.version) {
+  const records = Records.of("versions");
+  const known = records.all.get("whatsapp")?.version;
+  const signal = AbortSignal.timeout(VERSION_TIMEOUT_MS);
+  void baileys.fetchLatestWaWebVersion({ signal }).then(({ version, isLatest }) => {
+    const isNew = isLatest && String(version) !== String(known);
+    if (isNew) records.put({ id: "whatsapp", atMs: Date.now(), version });
+  });
+  return known?.at(-1) > stated.at(-1) ? known : stated;
+}
 
 /** @type {(make: Function, baileys: Baileys, config: any) => Socket} */
 function makeWASocket(make, baileys, config) {
@@ -31,10 +53,11 @@ function makeWASocket(make, baileys, config) {
   }
   const { arrivals, sender } = devices.get(folder);
   const getMessage = async (key) => (await config.getMessage?.(key)) ?? sender.find(key, socket);
-  const socket = make({ ...config, getMessage });
+  const socket = make({ ...config, getMessage, version: newestVersion(baileys, config.version) });
   // After a 502 in place of the WebSocket, Baileys would wait a minute for its timeout.
   socket.ws.on("unexpected-response", () => socket.ws.socket.terminate());
   sender.attach(socket);
+  sendToTrueAddresses(socket);
   socket.sendMessage = withoutDirectSends(socket.sendMessage, (jid) => jid);
   protections.set(socket, { baileys, inbox: new Inbox(socket, arrivals), sender });
   return socket;
@@ -63,7 +86,9 @@ function admit({ baileys, inbox, sender }, accountId, { key, message, messageStu
   // The echo of a send comes before its acknowledgement, when the plugin does not know the id yet.
   if (key.fromMe && sender.ownIds.has(key.id)) return false;
   const phone = [key.remoteJid, key.remoteJidAlt].find((jid) => jid?.endsWith("@s.whatsapp.net"));
-  if (phone && isBlocked(`whatsapp:${baileys.jidDecode(phone).user}`)) {
+  const numbers = [baileys.jidDecode(phone)?.user, madeUpNumber(key.remoteJid)];
+  if (numbers.some((it) => it && isBlocked(`whatsapp:${it}`))) {
+    bookOf("whatsapp").leave("blocked");
     // The inbox need not wait for the spool's write.
     inbox.noteSpooled(key, 0);
     return false;
@@ -80,6 +105,26 @@ function admit({ baileys, inbox, sender }, accountId, { key, message, messageStu
   return !isUnreadable;
 }
 
+/** @type {(received: any) => object} A notice stays as it is, because some approve a command. */
+function readable(received) {
+  const { key, message } = received;
+  // A linked device does not get a photo that may be seen once.
+  if (!BOT || key.fromMe || !(message || key.isViewOnce)) return received;
+  return { ...received, message: ofWhatsApp(message ?? {}) ?? message };
+}
+
+/**
+ * Counts a message once the spool has found that it is no repeat.
+ * @type {(received: any, session: any) => Promise<void>}
+ */
+async function count({ key, message, messageTimestamp }, { resolveInboundJid, connectedAtMs }) {
+  const isHistory = messageTimestamp * 1000 < connectedAtMs;
+  if (!message || !ofWhatsApp(message)) return bookOf("whatsapp").leave("notice");
+  if (isHistory) return bookOf("whatsapp").leave("too_old");
+  const person = await resolveInboundJid(key.participant || key.remoteJid);
+  await countArrival("whatsapp", person, key.id, !/@(lid|s\.whatsapp\.net)$/.test(key.remoteJid));
+}
+
 /**
  * Wraps the function that connects a socket to the spool. The plugin takes messages from before
  * `connectedAtMs` for history, and sends neither an answer nor a code for pairing.
@@ -93,7 +138,7 @@ const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
     if (event !== "messages.upsert") return socketSession.listen(event, listener);
     const stop = socketSession.listen(event, (batch) => {
       const messages = batch.messages.filter((it) => admit(protection, accountId, it));
-      listener({ ...batch, messages });
+      listener({ ...batch, messages: messages.map(readable) });
     });
     inbox.open();
     return () => {
@@ -101,14 +146,19 @@ const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
       stop();
     };
   };
+  const resolveInboundJid = async (jid) =>
+    (await socketSession.resolveInboundJid(jid)) ?? madeUpNumber(jid);
+  const connectedAtMs = endOfHistoryMs(sock, baileys);
+  const session = { ...socketSession, listen, resolveInboundJid, connectedAtMs };
   const enqueue = async (id, payload, ...rest) => {
     const result = await spool.enqueue(id, payload, ...rest);
     inbox.noteSpooled(payload.message.key, result.record?.completedAt ?? Date.now());
+    if (BOT && !result.duplicate && !payload.message.key.fromMe) await count(payload.message, session);
     return result;
   };
   return create({
     ...options,
-    socketSession: { ...socketSession, listen, connectedAtMs: endOfHistoryMs(sock, baileys) },
+    socketSession: session,
     // After a reconnect, this shorter window would replace `connectedAtMs`.
     appendReplyWindow: undefined,
     durableInboundQueue: { ...spool, enqueue },
