@@ -2,7 +2,8 @@
 
 /**
  * @typedef {{name: string, arguments: object}} Call
- * @typedef {{content?: string, tool?: Call | Call[]}} Reply
+ * @typedef {{content?: string, tool?: Call | Call[], ofMessage?: object, ofCall?: object, usage?: object}} Reply
+ *   `ofMessage` and `ofCall` have the further keys of a provider.
  */
 
 const USAGE = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
@@ -14,23 +15,23 @@ const USAGE = { prompt_tokens: 1, completion_tokens: 1, total_tokens: 2 };
  * @param {import("node:http").ServerResponse} response
  * @returns {void}
  */
-export function sendReply({ messages, model, stream }, { content, tool }, response) {
+export function sendReply({ messages, model, stream }, { content, tool, ofMessage, ofCall, usage = USAGE }, response) {
   const calls = [tool || []].flat().map((call, index) => {
     const called = { name: call.name, arguments: JSON.stringify(call.arguments) };
-    return { index, id: `call${messages.length}n${index}`, type: "function", function: called };
+    return { index, id: `call${messages.length}n${index}`, type: "function", function: called, ...ofCall };
   });
-  const message = { role: "assistant", ...(calls.length > 0 ? { tool_calls: calls } : { content }) };
+  const message = { role: "assistant", ...(calls.length > 0 ? { tool_calls: calls } : { content }), ...ofMessage };
   const end = { index: 0, finish_reason: calls.length > 0 ? "tool_calls" : "stop" };
   const head = { id: "reply", created: 0, model };
   if (!stream) {
-    const whole = { ...head, object: "chat.completion", choices: [{ ...end, message }], usage: USAGE };
+    const whole = { ...head, object: "chat.completion", choices: [{ ...end, message }], usage };
     response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(whole));
     return;
   }
   const chunks = [
     { choices: [{ index: 0, delta: message, finish_reason: null }] },
     { choices: [{ ...end, delta: {} }] },
-    { choices: [], usage: USAGE },
+    { choices: [], usage },
   ];
   response.writeHead(200, { "content-type": "text/event-stream" });
   for (const chunk of chunks) {

@@ -53,6 +53,10 @@ export class TelegramBot extends EventEmitter {
   webhook;
   /** @type {Set<number>} the customers who have blocked the bot */
   blockedBy = new Set();
+  /** @type {((method: string, parameters: any) => number | undefined) | undefined} Chooses a status for a call. */
+  refuses;
+  /** @type {string[] | undefined} Telegram keeps the kinds of update that a bot has last asked for. */
+  subscribed;
   /** @type {Troubles} */
   troubles = new Troubles(RATE_LIMIT);
   /** @type {object} */
@@ -150,6 +154,10 @@ export class TelegramBot extends EventEmitter {
   /** @type {(method: string, parameters: any) => Result | Promise<Result>} */
   #call(method, parameters) {
     if (this.#isRevoked) return refusal(401, "Unauthorized");
+    const status = this.refuses?.(method, parameters);
+    if (status) return status === 429 ? RATE_LIMIT : refusal(status, "Refused");
+    const kinds = parameters.allowed_updates ?? this.subscribed;
+    this.subscribed = typeof kinds === "string" ? JSON.parse(kinds) : kinds;
     if (SENDS.includes(method)) return this.#send(Number(parameters.chat_id), parameters.text);
     switch (method) {
       case "getUpdates":
@@ -160,6 +168,8 @@ export class TelegramBot extends EventEmitter {
       case "sendChatAction":
         this.emit("typing", Number(parameters.chat_id));
         return success(true);
+      case "getFile":
+        return success({ file_id: parameters.file_id, file_unique_id: "u", file_path: `files/${parameters.file_id}` });
       case "getMe":
         return success(this.#account);
       case "getChat":

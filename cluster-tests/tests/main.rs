@@ -21,6 +21,7 @@ mod classes;
 mod cli;
 mod clients;
 mod command_agents;
+mod contract;
 mod conversations;
 mod copy_waits;
 mod customers;

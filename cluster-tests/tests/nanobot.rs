@@ -162,24 +162,23 @@ fn run_python(script: &str) -> Result<String> {
     let home = tempfile::tempdir()?;
     let runtimes = env::var("FLEET_RUNTIMES")?;
     let mut python = Command::new(Path::new(&runtimes).join("nanobot-0.5.0/bin/python"));
-    python.env("PYTHONPATH", checkout("packaging/runtimes/nanobot/acceptance"));
+
     let output = python.arg("-B").arg(checkout(script)).env("HOME", home.path()).output()?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
 
 #[test]
-fn the_locked_version_loses_no_channel_and_no_promise() -> Result<()> {
-    assert_eq!(run_python("packaging/runtimes/nanobot/acceptance/scenes.py")?, "");
-    Ok(())
-}
-
-#[test]
-fn the_inbox_reads_all_formats_and_delivers_each_answer() -> Result<()> {
+fn the_inbox_resumes_matrix_and_gives_old_answers_up() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_inbox.py").map(drop)
 }
 
 #[test]
 fn a_bot_checks_the_senders_of_each_channel() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_senders.py").map(drop)
+}
+
+#[test]
+fn a_table_lists_each_replaced_function() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_patches.py").map(drop)
 }

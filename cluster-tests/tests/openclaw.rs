@@ -17,9 +17,6 @@ script_tests! {
     stored_conversations_are_read: "cluster-tests/gateways/openclaw/play conversations.test",
     whatsapp_survives_two_cuts: "cluster-tests/gateways/openclaw/play whatsapp-cuts 2",
     slow_whatsapp_survives_a_hundred_cuts: "cluster-tests/gateways/openclaw/play whatsapp-cuts 100",
-    slow_answers_outlast_outages: "cluster-tests/gateways/openclaw/play outages",
-    slow_guests_stay_apart: "cluster-tests/gateways/openclaw/play guests",
-    slow_an_owner_manages_conversations: "cluster-tests/gateways/openclaw/play conversations",
     slow_features_work_with_lazy_imports: "cluster-tests/gateways/openclaw/play features",
     slow_a_gateway_is_frozen_locked_and_shared: "cluster-tests/gateways/test-openclaw --long",
 }

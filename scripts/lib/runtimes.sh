@@ -70,7 +70,7 @@ build_runtime() {
   local work=$1 name=$2
   mkdir -p "$work/scripts/lib" "$work/cluster-tests" "$work/packaging/runtimes"
   cp -r "$root/scripts/lib" "$work/scripts/"
-  cp -r "$root/gateways" "$work/"
+  (cd "$root" && cp -r --parents gateways crates/definition/runtimes "$work/")
   cp -r "$root/cluster-tests/gateways" "$work/cluster-tests/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then
@@ -94,6 +94,7 @@ accept_runtime() {
   local work=$1 accept=$1/packaging/runtimes/$2/accept losses loss options=''
   [ -e "$accept" ] || return 0
   need nodejs node
+  need python3 python3
   need openssl openssl
   say "trying $2 $3 in a conversation"
   losses=$(without_root "$(mktemp -d "$work/home.XXX")" timeout 15m "$accept" "$work/built" "${@:3}") ||

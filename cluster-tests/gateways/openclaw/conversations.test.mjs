@@ -1,5 +1,4 @@
 // Tests the reads and the erasure of rows on OpenClaw's own schemas, without a gateway.
-// `conversations.mjs` has a gateway.
 //
 // Usage: [TURNS=PER_CONVERSATION] node conversations.test.mjs INSTALLATION
 import assert from "node:assert/strict";
@@ -11,7 +10,7 @@ import { DatabaseSync } from "node:sqlite";
 import { after, test } from "node:test";
 import { zstdCompressSync } from "node:zlib";
 
-import { askHistory, search } from "./history.mjs";
+import { askHistory, search } from "../history.mjs";
 
 const DIST = `${process.argv[2]}/node_modules/openclaw/dist`;
 const TUNING = `${import.meta.dirname}/../../../gateways/openclaw/tuning/`;

@@ -9,7 +9,7 @@ import { json } from "node:stream/consumers";
 
 import { sendReply } from "../model-service.mjs";
 import { Gateway } from "./gateway.mjs";
-import { serve, until } from "./host.mjs";
+import { serve, until } from "../host.mjs";
 import { startDiscord, startSlack } from "./team-chats.mjs";
 
 const installation = process.argv[2];

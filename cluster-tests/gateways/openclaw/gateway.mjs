@@ -1,13 +1,12 @@
 // Runs a whole gateway on loopback, with the stand-ins for Telegram, WhatsApp and a model.
 import { randomUUID } from "node:crypto";
-import { on, once } from "node:events";
-import { createServer } from "node:net";
+import { on } from "node:events";
 import { json, text as readText } from "node:stream/consumers";
 
 import { sendReply } from "../model-service.mjs";
 import { TelegramBot, readPath } from "../telegram-service.mjs";
 import { startWhatsApp } from "../whatsapp-service.mjs";
-import { Host, serve, until } from "./host.mjs";
+import { Host, freePort, serve, until } from "../host.mjs";
 
 /**
  * @typedef {object} Question
@@ -22,25 +21,36 @@ const CLIENT = { id: "gateway-client", version: "0.1.0", platform: "linux", mode
 const CALL_TIMEOUT_MS = 10_000;
 const CONTEXT = /<<<BEGIN_OPENCLAW_INTERNAL_CONTEXT>>>.*?<<<END_OPENCLAW_INTERNAL_CONTEXT>>>/g;
 
-/** @returns {Promise<number>} */
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return port;
+/**
+ * Sends a request as the host does, and returns the payload of its last response.
+ * @type {(gateway: {port: number, token: string}, method: string, params?: object, limitMs?: number) => Promise<any>}
+ */
+export async function callGateway({ port, token }, method, params = {}, limitMs = CALL_TIMEOUT_MS) {
+  const socket = new WebSocket(`ws://127.0.0.1:${port}/`);
+  const send = (request) => socket.send(JSON.stringify({ type: "req", ...request }));
+  const login = {
+    minProtocol: 4, maxProtocol: 4, client: CLIENT, role: "operator", caps: [],
+    scopes: ["operator.read", "operator.write", "operator.admin"], auth: { token },
+  };
+  const options = { close: ["close", "error"], signal: AbortSignal.timeout(limitMs) };
+  try {
+    for await (const [{ data }] of on(socket, "message", options)) {
+      const { event, id, ok, payload, error } = JSON.parse(data);
+      if (ok === false) throw new Error(`the gateway refuses ${method}: ${error?.message}`);
+      if (event === "connect.challenge") send({ id: "1", method: "connect", params: login });
+      if (id === "1") send({ id: "2", method, params });
+      if (id === "2" && payload.status !== "accepted") return payload;
+    }
+    throw new Error(`the gateway has closed the connection before its response to ${method}`);
+  } finally {
+    socket.close();
+  }
 }
 
 export class Gateway {
   telegram = new TelegramBot();
   /** @type {Question[]} */
   questions = [];
-  /** @type {string[]} Texts that customers have got, and that are no answers. */
-  otherTexts = [];
-  /** @type {Promise<unknown> | undefined} The model answers only after this promise. */
-  thinking;
-  /** While true, the route reaches no provider. */
-  isProviderAway = false;
   /** @type {Record<string, string>} Further variables of the gateway. */
   environment = {};
   #token = randomUUID();
@@ -77,7 +87,6 @@ export class Gateway {
   #hear(customer, text) {
     const question = this.questions[/answer (\d+)/.exec(text)?.[1]];
     if (question?.customer === customer) question.answers += 1;
-    else this.otherTexts.push(text);
   }
 
   /** @type {import("node:http").RequestListener} */
@@ -86,8 +95,6 @@ export class Gateway {
     const said = JSON.stringify(call.messages.filter(({ role }) => role === "user"));
     const number = said.replace(CONTEXT, "").match(/(?<=question )\d+/g)?.at(-1);
     if (number) this.questions[number].turns += 1;
-    await this.thinking;
-    if (this.isProviderAway) return void response.writeHead(502).end();
     // Telegram gets no preview of a short text.
     const content = `This is answer ${number}, with the kind regards of your shop.`;
     sendReply(call, { content }, response);
@@ -134,46 +141,9 @@ export class Gateway {
     await until("a good probe", () => this.call("health").then(({ ok }) => ok, () => false));
   }
 
-  /**
-   * Sends a request as the host does, and returns the payload of its last response.
-   * @type {(method: string, params?: object, limitMs?: number) => Promise<any>}
-   */
-  async call(method, params = {}, limitMs = CALL_TIMEOUT_MS) {
-    const socket = new WebSocket(`ws://127.0.0.1:${this.#port}/`);
-    const send = (request) => socket.send(JSON.stringify({ type: "req", ...request }));
-    const login = {
-      minProtocol: 4, maxProtocol: 4, client: CLIENT, role: "operator", caps: [],
-      scopes: ["operator.read", "operator.write", "operator.admin"], auth: { token: this.#token },
-    };
-    const options = { close: ["close", "error"], signal: AbortSignal.timeout(limitMs) };
-    try {
-      for await (const [{ data }] of on(socket, "message", options)) {
-        const { event, id, ok, payload, error } = JSON.parse(data);
-        if (ok === false) throw new Error(`the gateway refuses ${method}: ${error?.message}`);
-        if (event === "connect.challenge") send({ id: "1", method: "connect", params: login });
-        if (id === "1") send({ id: "2", method, params });
-        if (id === "2" && payload.status !== "accepted") return payload;
-      }
-      throw new Error(`the gateway has closed the connection before its response to ${method}`);
-    } finally {
-      socket.close();
-    }
-  }
-
-  /**
-   * Waits until a channel's report on delivery has these values.
-   * @type {(channel: string, expected: object, limitMs?: number) => Promise<any>}
-   */
-  async awaitReport(channel, expected, limitMs) {
-    let report;
-    await until(`${channel} to report ${JSON.stringify(expected)}`, async () => {
-      const health = await this.call("health").catch(() => {});
-      report = health?.channels?.[channel]?.accounts?.default?.fleet;
-      return Object.entries(expected).every(([key, value]) => report?.[key] === value);
-    }, limitMs).catch((error) => {
-      throw new Error(`${error.message}; it reports ${JSON.stringify(report)}`);
-    });
-    return report;
+  /** @type {(method: string, params?: object, limitMs?: number) => Promise<any>} */
+  call(...request) {
+    return callGateway({ port: this.#port, token: this.#token }, ...request);
   }
 
   /** @type {(channel: string, customer: number, traits?: object) => Question} */
@@ -183,18 +153,5 @@ export class Gateway {
     if (channel === "telegram") this.telegram.write(customer, text);
     else void this.account.write({ phone: String(customer), text, ...traits });
     return this.questions.at(-1);
-  }
-
-  /** @param {import("../service-troubles.mjs").Trouble} [trouble] */
-  setTrouble(trouble) {
-    this.telegram.troubles.set(trouble);
-    this.whatsapp?.setTrouble(trouble === "away" ? "absent" : trouble);
-  }
-
-  /** @type {() => () => void} Lets the model hang until the returned function is called. */
-  holdModel() {
-    const { promise, resolve } = Promise.withResolvers();
-    this.thinking = promise;
-    return resolve;
   }
 }

@@ -11,7 +11,7 @@ import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { startWhatsApp } from "../whatsapp-service.mjs";
-import { Host, until } from "./host.mjs";
+import { Host, until } from "../host.mjs";
 
 const [installation, faults, seed = "1"] = process.argv.slice(2);
 assert.match(faults ?? "", /^\d{1,4}$/, "usage: whatsapp-cuts.mjs INSTALLATION FAULTS [SEED]");

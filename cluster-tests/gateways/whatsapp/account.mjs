@@ -19,6 +19,8 @@ import { resultOf } from "./queries.mjs";
  * @property {boolean} [hasPhoto] makes the text the caption of a photo
  * @property {number} [damagedAttempts] count of attempts that nobody can decrypt
  * @property {number} [ageS]
+ * @property {boolean} [hidesNumber] as for a guest with a user name
+ * @property {object} [content] a message of any kind, in place of the text
  *
  * @typedef {{ question: Question, message: object, head: Stanza["attrs"] }} Sent
  */
@@ -110,11 +112,12 @@ export class Account extends EventEmitter {
     const sender = group
       ? { from: group, participant: lidJid(phone), participant_pn: phoneJid(phone) }
       : { from: lidJid(phone), sender_pn: phoneJid(phone) };
+    if (question.hidesNumber) delete sender.sender_pn;
     const id = randomBytes(16).toString("hex").toUpperCase();
     const type = hasPhoto ? "media" : "text";
     const head = { ...sender, id, type, t: timestamp(ageS), notify: question.name ?? "Ada <b>" };
     await this.#inOrder(async () => {
-      const message = hasPhoto ? await this.media.photoMessage(text) : { conversation: text };
+      const message = question.content ?? (hasPhoto ? await this.media.photoMessage(text) : { conversation: text });
       this.#sent.set(id, { question: { ...question }, message, head });
       this.#attempt(this.#sent.get(id), await this.phone(phone).encrypt(message, group));
     });

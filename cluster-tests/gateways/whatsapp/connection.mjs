@@ -89,9 +89,9 @@ async function handshake(noise, authority, read, write) {
   const { clientFinish } = HandshakeMessage.decode(await read());
   const key = noise.decrypt(clientFinish.static);
   noise.mix(Curve.sharedKey(own.private, key));
-  const { devicePairingData } = ClientPayload.decode(noise.decrypt(clientFinish.payload));
+  const { devicePairingData, userAgent } = ClientPayload.decode(noise.decrypt(clientFinish.payload));
   noise.endHandshake();
-  return { key: key.toString("base64"), isNew: Boolean(devicePairingData) };
+  return { key: key.toString("base64"), isNew: Boolean(devicePairingData), revision: userAgent.appVersion.tertiary };
 }
 
 /**

@@ -1,5 +1,5 @@
 // Stores the encrypted photos that messages refer to.
-import { randomBytes, randomUUID } from "node:crypto";
+import { createHash, randomBytes, randomUUID } from "node:crypto";
 import { buffer } from "node:stream/consumers";
 
 import { baileys } from "./library.mjs";
@@ -11,9 +11,14 @@ export const PHOTO = Buffer.from(
 );
 const MAC_BYTES = 10;
 
+/** @type {(data: Buffer) => Buffer} */
+const sha256 = (data) => createHash("sha256").update(data).digest();
+
 export class Media {
   /** @type {Map<string, Buffer>} */
   #files = new Map();
+  /** @type {string | undefined} The host for a library that downloads only with TLS. */
+  publicName;
 
   /** @param {string} address host and port of the service */
   constructor(address) {
@@ -29,18 +34,24 @@ export class Media {
 
   /** @type {(caption: string) => Promise<import("baileys").proto.IMessage>} */
   async photoMessage(caption) {
+    return { imageMessage: { ...(await this.upload(PHOTO, "image")), caption, mimetype: "image/png" } };
+  }
+
+  /** @type {(data: Buffer, kind: string) => Promise<object>} Returns the keys with which a message names a file. */
+  async upload(data, kind) {
     const mediaKey = randomBytes(32);
-    const { cipherKey, iv, macKey } = await baileys.getMediaKeys(mediaKey, "image");
-    const secret = baileys.aesEncrypWithIV(PHOTO, cipherKey, iv);
+    const { cipherKey, iv, macKey } = await baileys.getMediaKeys(mediaKey, kind);
+    const secret = baileys.aesEncrypWithIV(data, cipherKey, iv);
     const mac = baileys.hmacSign(Buffer.concat([iv, secret]), macKey).subarray(0, MAC_BYTES);
-    const url = this.#store(Buffer.concat([secret, mac]));
-    const fileLength = PHOTO.length;
-    return { imageMessage: { url, mediaKey, caption, fileLength, mimetype: "image/png" } };
+    const file = Buffer.concat([secret, mac]);
+    const url = this.#store(file);
+    const directPath = this.publicName && `${new URL(url).pathname}?ccb=1`;
+    return { url, directPath, mediaKey, fileLength: data.length, fileSha256: sha256(data), fileEncSha256: sha256(file) };
   }
 
   /** @type {(request: import("node:http").IncomingMessage) => Promise<Buffer | string>} */
   async answer(request) {
-    if (request.method === "GET") return this.#files.get(request.url);
+    if (request.method === "GET") return this.#files.get(request.url.split("?")[0]);
     return JSON.stringify({ url: this.#store(await buffer(request)) });
   }
 }

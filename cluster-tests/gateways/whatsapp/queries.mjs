@@ -33,8 +33,8 @@ const ANSWERS = {
   participating: (account) =>
     node("groups", {}, [...account.groups.keys()].map((id) => group(account, id))),
   query: (account, { attrs }) => (attrs.xmlns === "w:g2" ? group(account, attrs.to) : undefined),
-  media_conn: (account) => node("media_conn", { auth: "made-up", ttl: "3600" }, [
-    node("host", { hostname: account.media.address }),
+  media_conn: (account) => node("media_conn", { auth: "made-up", ttl: "3600", auth_ttl: "3600", max_buckets: "1" }, [
+    node("host", { hostname: account.media.publicName ?? account.media.address }),
   ]),
 };
 

@@ -22,7 +22,9 @@ const SCAN_TIMEOUT_MS = 180_000;
 
 export class Service {
   /** @type {Record<string, (body: string) => unknown>} Further paths of the HTTP server. */
-  routes = {};
+  routes = { "/sw.js": () => `{"client_revision":${this.revisionMin}}` };
+  /** The service refuses older clients. */
+  revisionMin = 1;
   #authority = baileys.Curve.generateKeyPair();
   /** @type {Map<string, Account>} By the public key of the linked device. */
   #accounts = new Map();
@@ -59,7 +61,8 @@ export class Service {
     const account = this.#accounts.get(connection.key);
     connection.isHung = this.#trouble === "hang";
     this.#connections.set(connection, connection.isNew ? offerCodes(connection) : []);
-    if (account) connection.send(node("success", { lid: account.device.lid, t: timestamp() }));
+    if (connection.revision < this.revisionMin) connection.send(node("failure", { reason: "405" }));
+    else if (account) connection.send(node("success", { lid: account.device.lid, t: timestamp() }));
     else if (!connection.isNew) connection.send(node("failure", { reason: "401" }));
     try {
       for await (const stanza of connection.stanzas) {
@@ -103,7 +106,8 @@ export class Service {
       const { from } = Buffer, ask = fetch, { request } = https;
       Buffer.from = (data, ...rest) => from(data === "${real}" ? "${own}" : data, ...rest);
       fetch = (url, ...rest) =>
-        /WhiskeySockets/.test(url) ? Promise.reject(new Error("offline")) : ask(url, ...rest);
+        /WhiskeySockets/.test(url) ? Promise.reject(new Error("offline")) :
+        ask(url === "https://web.whatsapp.com/sw.js" ? "http://${address}/sw.js" : url, ...rest);
       https.request = (to, ...rest) =>
         (to.hostname + ":" + to.port === "${address}" ? http.request : request)(to, ...rest);
       (await import("node:module")).syncBuiltinESMExports();`;

@@ -2,7 +2,7 @@
 import { execFile } from "node:child_process";
 import fs from "node:fs";
 import { promisify } from "node:util";
-import { zstdDecompressSync } from "node:zlib";
+import zlib from "node:zlib";
 
 const ZSTD_MAGIC = Buffer.from("28b52ffd", "hex");
 const RESPONSE_BYTES_MAX = 3 * 2 ** 20;
@@ -23,7 +23,7 @@ function* decode(data) {
   }
   for (let at = data.indexOf(ZSTD_MAGIC); at >= 0; at = data.indexOf(ZSTD_MAGIC, at + 1)) {
     try {
-      yield zstdDecompressSync(data.subarray(at));
+      yield zlib.zstdDecompressSync(data.subarray(at));
     } catch {
       // The frame continues on another page of a database.
     }
@@ -36,7 +36,7 @@ export function search(home, words) {
     if (name.startsWith(".openclaw/cache")) return false;
     try {
       const data = fs.readFileSync(`${home}/${name}`);
-      return decode(data).some((part) => words.some((word) => part.includes(word)));
+      return [...decode(data)].some((part) => words.some((word) => part.includes(word)));
     } catch (error) {
       if (["EISDIR", "ENOENT", "ENXIO"].includes(error.code)) return false;
       throw error;

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 /** @typedef {Map<string, { changedMs: number, data: Buffer }>} Copy Files by their paths. */
 
-const SKIPPED = /(\/\.cache|\/\.openclaw\/(cache|tmp)|-shm)$/;
+const SKIPPED = /(\/home\/tmp|\/\.nanobot\/run|\/\.cache|\/\.openclaw\/(cache|tmp)|-shm)$/;
 // A file can change twice within one tick of the file system's clock.
 const TICK_MS = 50;
 
@@ -34,6 +34,15 @@ export async function serve(listener) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+/** @returns {Promise<number>} */
+export async function freePort() {
+  const server = createServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return port;
+}
+
 /** @type {(folder: string) => string[]} */
 function listFiles(folder) {
   return fs.readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
@@ -45,7 +54,7 @@ function listFiles(folder) {
 
 /** Emits `asked` and `copied` around each copy that the program requests. */
 export class Host extends EventEmitter {
-  work = fs.mkdtempSync(`${tmpdir()}/openclaw-`);
+  work = fs.mkdtempSync(`${tmpdir()}/gateway-`);
   home = `${this.work}/home`;
   /** @type {Copy} */
   copy = new Map();
@@ -53,13 +62,13 @@ export class Host extends EventEmitter {
   child;
   /** @type {Promise<unknown>} */
   #exit;
-  /** While true, one turn uses up a guest's share of the budget. */
-  isShareTiny = false;
-  #url = serve(async ({ url }, response) => {
-    if (url.startsWith("/budget/guest")) {
-      response.end(JSON.stringify({ spent: this.isShareTiny && /input=[1-9]/.test(url) }));
-      return;
-    }
+  /** @type {Promise<unknown> | undefined} A copy begins only after this promise. */
+  keeperReady;
+  /** @type {import("node:http").RequestListener} Answers all requests but those for a copy. */
+  serveOther = (_, response) => response.writeHead(404).end();
+  url = serve(async (request, response) => {
+    if (request.url !== "/home/sync") return this.serveOther(request, response);
+    await this.keeperReady;
     this.emit("asked");
     this.takeCopy();
     this.emit("copied");
@@ -92,7 +101,7 @@ export class Host extends EventEmitter {
       HOME: this.home,
       TMPDIR: this.work,
       PATH: `${this.installation}:/usr/bin:/bin`,
-      FLEET_URL: await this.#url,
+      FLEET_URL: await this.url,
       FLEET_CRASHES: "0",
       // The runtime's definition has the same settings for memory.
       MALLOC_ARENA_MAX: "2",
@@ -100,9 +109,14 @@ export class Host extends EventEmitter {
       GATEWAY_TUNING: process.env.GATEWAY_TUNING ?? fs.readFileSync(`${tuning}/fitting`, "utf8"),
       ...environment,
     };
+    this.run([process.execPath, "--import", `${tuning}/preload.cjs`, ...words], env);
+  }
+
+  /** @type {(command: string[], env: Record<string, string>) => void} */
+  run([program, ...words], env) {
     const log = fs.openSync(`${this.work}/log`, "a");
     const options = { env, cwd: this.home, stdio: ["ignore", log, log] };
-    this.child = spawn(process.execPath, ["--import", `${tuning}/preload.cjs`, ...words], options);
+    this.child = spawn(program, words, options);
     fs.closeSync(log);
     this.#exit = once(this.child, "exit").then(([code, signal]) => {
       if (this.child) throw new Error(`the program ended by itself with ${signal ?? code}`);

@@ -1,0 +1,32 @@
+//! Plays the scenes of `gateways/contract` against both real gateways.
+
+use crate::scripts::script_tests;
+
+script_tests! {
+    nanobot_keeps_it_on_telegram:
+        "cluster-tests/gateways/contract nanobot --quick --on telegram",
+    openclaw_serves_its_guests:
+        "cluster-tests/gateways/contract openclaw --quick persona edit phone",
+    slow_nanobot_keeps_it:
+        "cluster-tests/gateways/contract nanobot --without patience:",
+    slow_openclaw_delivers:
+        "cluster-tests/gateways/contract openclaw delivery:",
+    slow_openclaw_protects_guests:
+        "cluster-tests/gateways/contract openclaw guests: kinds:",
+    slow_openclaw_obeys_its_owner:
+        "cluster-tests/gateways/contract openclaw owners: history:",
+    slow_openclaw_fits_each_provider:
+        "cluster-tests/gateways/contract openclaw providers:",
+    slow_nanobot_outlasts_a_long_absence:
+        "cluster-tests/gateways/contract nanobot patience:",
+    slow_openclaw_outlasts_a_long_absence:
+        "cluster-tests/gateways/contract openclaw patience:",
+    slow_nanobot_answers_on_crabline:
+        "cluster-tests/gateways/contract nanobot --crabline",
+    slow_openclaw_answers_on_crabline:
+        "cluster-tests/gateways/contract openclaw --crabline",
+    slow_the_previous_nanobot_keeps_it:
+        "cluster-tests/gateways/contract nanobot/0.3.5 --quick --without disk",
+    slow_the_previous_openclaw_keeps_it:
+        "cluster-tests/gateways/contract openclaw/2026.9.5 --quick",
+}

@@ -1,0 +1,221 @@
+// Lets guests write on each chat service. A channel emits `text` (number, text) for each answer.
+import { randomUUID } from "node:crypto";
+import { EventEmitter } from "node:events";
+import { readFileSync } from "node:fs";
+
+import { readParameters } from "../../cluster-tests/gateways/bot-parameters.mjs";
+import { serve } from "../../cluster-tests/gateways/host.mjs";
+import { TelegramBot, readPath } from "../../cluster-tests/gateways/telegram-service.mjs";
+import { startWhatsApp } from "../../cluster-tests/gateways/whatsapp-service.mjs";
+import { baileys } from "../../cluster-tests/gateways/whatsapp/library.mjs";
+import { WHATSAPP_HOST } from "./internet.mjs";
+
+/**
+ * @typedef {import("./settings.mjs").Table} Table
+ * @typedef {import("./files.mjs").File} File
+ * @typedef {{number: number, name: string, traits: Table, last?: Table}} Sender
+ */
+
+export const OWNER = 15550100;
+const BOT_PHONE = "15550099";
+const EDIT = 14;
+
+export class Telegram extends EventEmitter {
+  bot = new TelegramBot();
+  /** @type {Map<string, Buffer>} */
+  #files = new Map();
+  /** @type {Table} */
+  keys = { token: "1000:made-up", me: [String(OWNER)] };
+  /** @type {Table} What the bot has shown beside its texts. */
+  seen = { typings: 0, menu: [] };
+
+  /** @returns {Promise<this>} */
+  async open() {
+    this.bot.on("text", (...heard) => this.emit("text", ...heard));
+    this.bot.on("typing", () => (this.seen.typings += 1));
+    this.bot.on("menu", (commands) => (this.seen.menu = commands));
+    this.keys.server = await serve((request, response) => {
+      const file = this.#files.get(request.url.split("/").at(-1));
+      if (request.url.startsWith("/file/")) return response.writeHead(file ? 200 : 404).end(file);
+      return readParameters(request)
+        .then((parameters) => this.bot.answer(readPath(request.url).method, parameters, response))
+        .catch(() => response.destroy());
+    });
+    return this;
+  }
+
+  /** @returns {number} */
+  get unacknowledged() {
+    return this.bot.pending.size;
+  }
+
+  /** @type {(sender: Sender, text?: string) => Table} Returns the queued message. */
+  say(sender, text) {
+    const { message } = /** @type {Table} */ (this.bot.write(sender.number, text).update);
+    message.from.first_name = message.chat.first_name = sender.name;
+    if (sender.traits.group) message.chat = { id: sender.traits.group, type: "group" };
+    return (sender.last = message);
+  }
+
+  /** @type {(sender: Sender, content: Table) => void} */
+  send(sender, content) {
+    Object.assign(this.say(sender), content);
+  }
+
+  /** @type {(content: Table) => void} Telegram drops what the bot has not asked for. */
+  update(content) {
+    if (this.bot.subscribed?.includes(Object.keys(content)[0]) ?? true) this.bot.enqueue(content);
+  }
+
+  /** @type {(sender: Sender, text: string) => void} */
+  edit({ last }, text) {
+    this.update({ edited_message: { ...last, text, edit_date: last.date + 1 } });
+  }
+
+  /** @type {(sender: Sender, file: File) => void} */
+  attach(sender, { kind, name, type, data, caption, expired }) {
+    const id = randomUUID();
+    if (!expired) this.#files.set(`${id}-${name}`, data);
+    const file = { file_id: `${id}-${name}`, file_unique_id: id, file_size: data.length };
+    const size = { width: 64, height: 64 };
+    const kinds = {
+      photo: [{ ...file, ...size }],
+      voice: { ...file, mime_type: type, duration: 3 },
+      video: { ...file, ...size, mime_type: type, duration: 3 },
+    };
+    const document = { ...file, mime_type: type, file_name: name };
+    this.send(sender, kinds[kind] ? { [kind]: kinds[kind], caption } : { document, caption });
+  }
+
+  /** @type {(openclaw: string) => string[]} Lists the kinds of message in grammY's types. */
+  kinds(openclaw) {
+    const types = readFileSync(`${openclaw}/node_modules/@grammyjs/types/message.d.ts`, "utf8");
+    const kinds = /^export interface Message .*?^}/ms.exec(types)[0].match(/\w+(?=\?:)/g);
+    return kinds.filter((it) => it !== "entities");
+  }
+
+  /** @type {(trouble?: any) => void} */
+  setTrouble(trouble) {
+    this.bot.troubles.set(trouble);
+  }
+
+  /** @type {(sender: Sender) => unknown} */
+  blockBot({ number }) {
+    return this.bot.blockedBy.add(number);
+  }
+}
+
+/** A server for Telegram that other people wrote, so that ours cannot hide a shared mistake. */
+export class Crabline extends EventEmitter {
+  /** @type {Table} */
+  keys;
+  unacknowledged = 0;
+  #manifest;
+
+  /** @type {(modules: string, folder: string) => Promise<this>} */
+  async open(modules, folder) {
+    const servers = await import(`${modules}/@openclaw/crabline/dist/src/servers/telegram.js`);
+    const onEvent = ({ path, body, accepted }) => {
+      if (path.endsWith("/sendMessage") && accepted) this.emit("text", +body.chat_id, body.text);
+    };
+    const recorderPath = `${folder}/crabline.jsonl`;
+    this.#manifest = (await servers.startTelegramServer({ onEvent, recorderPath })).manifest;
+    const { botToken, endpoints } = this.#manifest;
+    this.keys = { token: botToken, server: endpoints.apiRoot, me: [String(OWNER)] };
+    return this;
+  }
+
+  /** @type {(sender: Sender, text: string) => Promise<void>} */
+  async say({ number }, text) {
+    const { adminToken, endpoints } = this.#manifest;
+    const response = await fetch(endpoints.adminInboundUrl, {
+      method: "POST",
+      headers: { authorization: `Bearer ${adminToken}`, "content-type": "application/json" },
+      body: JSON.stringify({ chatId: number, fromId: number, text }),
+    });
+    if (!response.ok) throw new Error(`crabline refuses the message: ${await response.text()}`);
+  }
+}
+
+export class WhatsApp extends EventEmitter {
+  keys = { me: [`+${OWNER}`] };
+  unacknowledged = 0;
+  credentials = "";
+  /** @type {any} */
+  service;
+  /** @type {any} */
+  account;
+
+  /** @type {(library: string, internet: import("./internet.mjs").Internet) => Promise<this>} */
+  async open(library, internet) {
+    this.service = await startWhatsApp(library, "127.0.0.1", 0);
+    const { account, credentials } = this.service.link(BOT_PHONE);
+    this.credentials = credentials;
+    this.#follow(account);
+    internet.ports.set(WHATSAPP_HOST, Number(account.media.address.split(":")[1]));
+    return this;
+  }
+
+  /** @type {(account: any) => void} */
+  #follow(account) {
+    this.account = account;
+    account.on("text", ({ phone, text }) => this.emit("text", Number(phone), text));
+    // A damaged message gets a receipt for each attempt.
+    const confirmed = new WeakSet();
+    account.on("receipt", (question) => {
+      if (!confirmed.has(question)) this.unacknowledged -= 1;
+      confirmed.add(question);
+    });
+  }
+
+  /** Lets a gateway that cannot take `credentials` link itself. */
+  awaitScan() {
+    this.account.media.publicName = WHATSAPP_HOST;
+    const { service } = this;
+    service.routes["/scan"] = async (code) => this.#follow(await service.scan(BOT_PHONE, code));
+  }
+
+  /** @type {(sender: Sender, content: Table) => void} */
+  send({ number, name, traits }, content) {
+    const phone = String(number);
+    const group = traits.group && this.account.addGroup([phone]);
+    this.unacknowledged += 1;
+    void this.account.write({ ...traits, phone, name, group, content });
+  }
+
+  /** @type {(sender: Sender, text: string) => void} */
+  say(sender, text) {
+    this.send(sender, { conversation: text });
+  }
+
+  /** @type {(sender: Sender, text: string) => void} */
+  edit(sender, conversation) {
+    const protocolMessage = { type: EDIT, key: { id: "EARLIER" }, editedMessage: { conversation } };
+    this.send(sender, { editedMessage: { message: { protocolMessage } } });
+  }
+
+  /** @type {(sender: Sender, file: File) => Promise<void>} */
+  async attach(sender, { kind, name, type, data, caption, expired }) {
+    const own = { photo: "image", voice: "audio", video: "video" }[kind] ?? "document";
+    const keys = await this.account.media.upload(data, own);
+    if (expired) keys.mediaKey = undefined;
+    const about = { mimetype: type, caption, fileName: name, ptt: true };
+    this.send(sender, { [`${own}Message`]: { ...keys, ...about } });
+  }
+
+  /** @type {(openclaw: string) => string[]} Lists the kinds of message in Baileys' types. */
+  kinds() {
+    const { prototype } = baileys.proto.Message;
+    return Object.keys(prototype).filter((it) => prototype[it] === null);
+  }
+
+  /** @type {(trouble?: string) => void} */
+  setTrouble(trouble) {
+    this.service.setTrouble(trouble === "away" ? "absent" : trouble);
+  }
+
+  /** @type {(sender: Sender) => unknown} */
+  blockBot({ number }) {
+    return this.account.blocked.add(String(number));
+  }
+}

@@ -1,0 +1,104 @@
+// Tells the runner how to reach a nanobot. `openclaw.mjs` has the same exports.
+import { execFile, execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { existsSync } from "node:fs";
+import { promisify } from "node:util";
+
+/**
+ * @typedef {import("./stage.mjs").Stage} Stage
+ * @typedef {import("./settings.mjs").Table} Table
+ */
+
+const HELPER = new URL("nanobot_client.py", import.meta.url).pathname;
+const LOCAL_NAMES = { lmstudio: "lm_studio", "llama.cpp": "custom" };
+
+/** The effect of losing each part. The other parts save only time. */
+export const PROMISES = {
+  inbox: "customers lose messages in restarts, failovers and outages",
+  health: "the node cannot see failing channels and unanswered messages",
+  outcome: "a task succeeds although the model has used up its tool calls",
+  images: "the gateway refuses messages with images",
+  offline: "the gateway downloads libraries while it runs",
+  reload: "the right to delegate takes effect only after a restart",
+  accounts: "a bot cannot use Matrix, or its own server for Telegram",
+  persons: "an owner cannot admit waiting persons",
+  models: "GPT-6 refuses calls after a fallback, and on a route that is not native",
+  guests: "bots with an audience beyond `me` do not start, or do not protect their guests",
+};
+
+/** @type {(installation: string) => boolean} Nodes refuse the older lock for guests. */
+export const hasGuests = (installation) => !existsSync(`${installation}/nanobot-0.3.5`);
+/** @type {(installation: string) => Table} */
+export const variables = (installation) => ({ nanobot: installation });
+/** @type {(installation: string) => string | undefined} The stand-in needs OpenClaw's library. */
+export const whatsappLibrary = () => process.env.FLEET_OPENCLAW;
+
+/** @type {(installation: string, file: string) => Table} */
+export const readYaml = (installation, file) =>
+  JSON.parse(String(execFileSync(`${installation}/bin/python`, ["-IB", HELPER, "yaml", file])));
+
+/** @type {(channels: Table) => Table} Opens the channels of an agent without the key `bot`. */
+export function plainChannels({ telegram }) {
+  const { token, server: apiRoot } = telegram;
+  const keys = { enabled: true, allowFrom: ["*"], streaming: false, inlineKeyboards: true };
+  return { channels: { telegram: { ...keys, token, apiRoot } } };
+}
+
+/** @type {(provider: Table) => Table} Returns what nanobot's manual states for a provider. */
+export function directModel({ name, model, localUrl }) {
+  const provider = LOCAL_NAMES[name] ?? name;
+  const providers = { [provider]: { apiKey: "own-key", apiBase: localUrl } };
+  return { agents: { defaults: { model, provider } }, providers };
+}
+
+/** @type {(stage: Stage, launch: import("./stage.mjs").Launch) => Promise<void>} */
+export async function complete(stage, launch) {
+  launch.config.gateway.port = stage.variables.second_port;
+  launch.env.SSL_CERT_FILE = stage.internet.certificate;
+  const { whatsapp } = stage.channels;
+  if (whatsapp || stage.agent.direct) {
+    Object.assign(launch.env, { HTTPS_PROXY: await stage.internet.url, NO_PROXY: "127.0.0.1" });
+  }
+  if (!whatsapp || !stage.agent.bot) return;
+  const [python] = launch.command;
+  const library = `${stage.host.work}/whatsapp.so`;
+  if (!existsSync(library)) {
+    whatsapp.awaitScan();
+    const { real, own } = whatsapp.service.authorityKeys();
+    const words = ["-IB", HELPER, "link", library, real, own];
+    await promisify(execFile)(python, words, { env: launch.env, timeout: 120_000 });
+  }
+  launch.command = [python, "-IBu", HELPER, "gateway", library];
+}
+
+/** @type {(stage: Stage) => Promise<Table>} Returns the report of each channel. */
+export async function probe({ variables }) {
+  const response = await fetch(`http://127.0.0.1:${variables.second_port}/health`);
+  const { ready, channels } = /** @type {Table} */ (await response.json());
+  if (!ready) throw new Error("the gateway is not ready");
+  const reportOf = ([name, { delivery, connected }]) => [name, { ...delivery, connected }];
+  return Object.fromEntries(Object.entries(channels).map(reportOf));
+}
+
+/** @type {(stage: Stage, request: Table, lastEvent: string) => Promise<Table[]>} */
+async function exchange({ variables: { nanobot, port, token } }, request, lastEvent) {
+  const run = promisify(execFile)(`${nanobot}/bin/python`, ["-IB", HELPER, "exchange", lastEvent]);
+  run.child.stdin.end(JSON.stringify([`ws://127.0.0.1:${port}/?token=${token}`, request]));
+  return JSON.parse((await run).stdout);
+}
+
+/** @type {(stage: Stage, text: string, photo?: string) => Promise<string>} Chats as a node does. */
+export async function chat(stage, content, photo) {
+  const media = photo ? [{ data_url: `data:image/png;base64,${photo}` }] : [];
+  const request = { type: "message", chat_id: randomUUID(), content, media };
+  const events = await exchange(stage, request, "turn_end");
+  const reply = events.map((it) => (it.event === "delta" ? it.text : "")).join("");
+  return events.at(-1).failure_message ?? events.at(-1).detail ?? reply;
+}
+
+/** @type {(stage: Stage, number: number) => Promise<(() => Promise<unknown>) | undefined>} */
+export async function findStranger(stage, number) {
+  const { waiting } = (await exchange(stage, { type: "list_persons" }, "persons")).at(-1);
+  const found = waiting.find((it) => it.sender_id === String(number));
+  return found && (() => exchange(stage, { type: "admit_person", id: found.code }, "admitted"));
+}

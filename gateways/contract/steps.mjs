@@ -1,0 +1,223 @@
+// The keys of a step. A step carries its keys out in their order.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import fs from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { search } from "../../cluster-tests/gateways/history.mjs";
+import { until } from "../../cluster-tests/gateways/host.mjs";
+import { makeFile } from "./files.mjs";
+import { tokensOf } from "./model.mjs";
+import { fits } from "./scene.mjs";
+import { ROOT, isTable, mapValues, merge } from "./settings.mjs";
+
+/**
+ * @typedef {import("./scene.mjs").Scene} Scene
+ * @typedef {import("./scene.mjs").Steps} Steps
+ * @typedef {import("./settings.mjs").Table} Table
+ */
+
+const RUN_SQL = "import glob, sqlite3, sys; " +
+  "sqlite3.connect(glob.glob(sys.argv[1])[0]).executescript(sys.argv[2])";
+
+/** @type {(actual: unknown, expected: unknown) => void} */
+const expect = (actual, expected) =>
+  assert.ok(fits(actual, expected), `found ${JSON.stringify(actual)?.slice(-4000)}`);
+/** @type {(scene: Scene) => Table} */
+const lastRequest = ({ stage }) => stage.model.calls.at(-1).request;
+/** @type {(scene: Scene, text: string) => number} */
+const turnsWith = ({ stage }, text) =>
+  stage.model.calls.filter(({ asked }) => new RegExp(`${text}\\b`).test(asked)).length;
+
+/** @type {(scene: Scene, words: string[]) => string[]} Also searches the gateway's output. */
+function filesWith({ stage: { host }, photo }, words) {
+  const sought = words.flatMap((it) => (it === "PHOTO" ? [photo, photo.toString("base64")] : it));
+  const log = fs.readFileSync(`${host.work}/log`);
+  return [...search(host.home, sought), ...(sought.some((it) => log.includes(it)) ? ["log"] : [])];
+}
+
+/** @type {(scene: Scene, request: Table) => Promise<Table>} Asks about the present guest. */
+async function askAsOwner({ stage, guest }, request) {
+  const find = () => stage.askHistory({ op: "list", guest: guest.id });
+  guest.conversation ??= (await find()).conversations[0]?.id;
+  const whole = { guest: guest.id, conversation: guest.conversation, ...request };
+  return until(request.op, async () => {
+    const reply = await stage.askHistory(whole);
+    return (reply.error !== "not_now" || !stage.host.child) && reply;
+  });
+}
+
+/** @type {(value: any, key?: string) => unknown} Drops the texts that differ in each chat. */
+function shapeOf(value, key) {
+  if (Array.isArray(value)) return value.map((it) => shapeOf(it));
+  if (isTable(value)) return mapValues(value, shapeOf);
+  const varies = /^(content|text|system|instructions|prompt_cache_key)$|id$/.test(key);
+  return varies ? typeof value : value;
+}
+
+/** @type {Steps} What guests do, and what they read. */
+const OF_GUESTS = {
+  guest: (scene, name) => scene.turnTo(name),
+  traits: ({ guest }, traits) => (guest.traits = traits),
+  say: ({ channel, guest }, text) => channel.say(guest, text),
+  /** OpenClaw compresses a long message. */
+  say_often: ({ channel, guest }, word) => channel.say(guest, `${word} `.repeat(350)),
+  send: ({ channel, guest }, content) => channel.send(guest, content),
+  edit: ({ channel, guest }, text) => channel.edit(guest, text),
+  file: ({ channel, guest, photo }, wish) => channel.attach(guest, makeFile(wish, photo)),
+  update: ({ channel }, content) => channel.update(content),
+  block_bot: ({ channel, guest }) => channel.blockBot(guest),
+  async read(scene, texts) {
+    const chat = scene.guest.traits.group ?? scene.guest.number;
+    const expected = (scene.expected[chat] = (scene.expected[chat] ?? []).concat(texts));
+    await scene.await("texts", () => scene.heard[chat], { length: `>${expected.length - 1}` });
+    expect(scene.heard[chat].slice(0, expected.length), expected);
+  },
+  anybody_read: ({ heard }, texts) => texts.forEach((it) => expect(heard, `~"${it}"`)),
+  /** Sends each kind of message in the library's types. Only a notice may stay without a turn. */
+  async every_kind(scene, { samples, skips }) {
+    const kinds = scene.channel.kinds(process.env.FLEET_OPENCLAW);
+    for (const kind of kinds.filter((it) => !skips.includes(it))) {
+      const before = await scene.report();
+      scene.channel.send(scene.guest, { [kind]: samples[kind] ?? samples.other });
+      await scene.await(kind, () => scene.report(), { received: before.received + 1, open: 0 });
+      const isNotice = (await scene.report()).left.notice > (before.left.notice ?? 0);
+      assert.ok(isNotice || (await scene.report()).answered > before.answered, `${kind} vanishes`);
+      if (!isNotice) await OF_GUESTS.read(scene, "Good day!");
+    }
+    const { answered, left } = await scene.report();
+    Object.assign(scene.figures, { answered, notices: left.notice });
+  },
+};
+
+/** @type {Steps} How the model behaves, and what it gets. */
+const OF_MODEL = {
+  model: ({ stage }, behaviour) => (stage.model.behaviour = behaviour),
+  turns: (scene, counts) =>
+    scene.await("turns", () => mapValues(counts, (_, text) => turnsWith(scene, text)), counts),
+  request: (scene, expected) => expect(lastRequest(scene), expected),
+  request_lacks: (scene, pattern) => expect(lastRequest(scene), `~^(?!.*(${pattern}))`),
+  asked: ({ stage }, pattern) => expect(stage.model.calls.at(-1).asked, `~${pattern}`),
+  tokens: (scene, bound) => expect((scene.figures.tokens = tokensOf(lastRequest(scene))), bound),
+  refusals: ({ stage }, all) => expect(stage.model.calls.flatMap((it) => it.refusal ?? []), all),
+  local_time(scene) {
+    const { time_zone: timeZone } = scene.stage.agent.bot;
+    const minuteAt = (agoS) =>
+      new Date(Date.now() - agoS * 1000).toLocaleString("sv", { timeZone }).slice(0, 16);
+    OF_MODEL.asked(scene, [0, 60, 120].map(minuteAt).join("|"));
+  },
+  /** Compares the first half of the scene's requests with the second, without some keys. */
+  same_requests({ stage: { model } }, { except }) {
+    const blanks = Object.fromEntries(except.map((key) => [key, null]));
+    const shapes = model.calls.map(({ request }) => shapeOf({ ...request, ...blanks }));
+    assert.deepEqual(shapes.splice(0, shapes.length / 2), shapes);
+  },
+};
+
+/** @type {Steps} How the services and the machine fail. */
+const OF_FAULTS = {
+  trouble: ({ channel }, trouble) => channel.setTrouble(trouble ?? undefined),
+  refuse({ channel: { bot } }, { method = "~", text = "~", status, times = Infinity }) {
+    bot.refuses = (called, sent) =>
+      fits([called, sent.text], [method, text]) && (times -= 1) >= 0 ? status : undefined;
+  },
+  oldest_client: ({ channel }, revision) => (channel.service.revisionMin = revision),
+  hold({ stage, held }, what) {
+    const released = new Promise((resolve) => (held[what] = resolve));
+    if (what === "copy") stage.host.keeperReady = released;
+    else stage.model.thinking = released;
+  },
+  release: ({ held }, what) => held[what](),
+  tiny_share: ({ stage }, isTiny) => (stage.isShareTiny = isTiny),
+  file_bytes_max: ({ stage }, limit) =>
+    execFileSync("prlimit", [`--pid=${stage.host.child.pid}`, `--fsize=${limit}:`]),
+  signal: ({ stage }, signal) => stage.host.child.kill(signal),
+  stop: ({ stage }, signal) => stage.host.stop(signal),
+  copy: ({ stage }) => stage.host.takeCopy(),
+  /** Loses the node, and with it all since the last copy. */
+  cut: ({ stage: { host } }, { without }) =>
+    host.cut(new Map([...host.copy].filter(([path]) => !without || !path.includes(without)))),
+  start(scene, changes) {
+    scene.before = {};
+    return scene.stage.start(merge(scene.stage.agent, changes));
+  },
+  sql: (_, [file, script]) => execFileSync("python3", ["-c", RUN_SQL, file, script]),
+  write: ({ stage }, [file, text]) => stage.host.write(file, text),
+  fixture: (_, [name, into]) =>
+    fs.cpSync(`${ROOT}/cluster-tests/fixtures/${name}`, into, { recursive: true }),
+  await_write: (_, folder) => new Promise((resolve) => fs.watch(folder, resolve).unref()),
+};
+
+/** @type {Steps} What the node and the owner ask, and what they get. */
+const OF_OWNER = {
+  report: (scene, { of, ...expected }) => scene.await("a report", () => scene.report(of), expected),
+  service: (scene, expected) => scene.await("the service", () => {
+    const { seen, unacknowledged } = scene.channel;
+    return { ...seen, unacknowledged };
+  }, expected),
+  forget_typing: ({ channel }) => (channel.seen.typings = 0),
+  settle: (scene) => scene.settle(),
+  async owner(scene, { gets = { error: null }, ...request }) {
+    const ask = async () => (scene.reply = await askAsOwner(scene, request));
+    if (["list", "read"].includes(request.op)) await scene.await(request.op, ask, gets);
+    else expect(await ask(), gets);
+  },
+  transcript: (scene, lines) => scene.await("the transcript", async () => {
+    const { messages = [] } = await askAsOwner(scene, { op: "read" });
+    return messages.filter((it) => it.text).map(({ author, text, undelivered }) =>
+      `${author}: ${text}${undelivered ? ` (${undelivered})` : ""}`);
+  }, lines),
+  /** Keeps a part of the last reply in a variable. */
+  keep: ({ variables, reply }, [name, ...path]) =>
+    (variables[name] = path.reduce((part, key) => part[key], reply)),
+  async stranger({ stage, guest }, decision) {
+    const admit = await until("a stranger", () => stage.gateway.findStranger(stage, guest.number));
+    if (decision === "admit") await admit();
+  },
+  async chat({ stage, photo }, { text, with_photo, gets }) {
+    const send = () => stage.gateway.chat(stage, text, with_photo && photo.toString("base64"));
+    // A gateway refuses chats for a moment after its start.
+    expect(await until("a reply", () => send().catch(console.error)), gets);
+  },
+  wakes_in_s: (scene, bound) => scene.await("the next job", async () => {
+    const { nextWakeAtMs } = await scene.stage.gateway.call(scene.stage, "cron.status");
+    return ((nextWakeAtMs ?? Infinity) - Date.now()) / 1000;
+  }, bound),
+  json: (scene, [file, expected]) =>
+    scene.await(file, () => (scene.reply = JSON.parse(fs.readFileSync(file, "utf8"))), expected),
+  folder: (scene, [folder, expected]) => scene.await(folder, () => fs.readdirSync(folder), expected),
+  home_has: (scene, words) => expect(filesWith(scene, words).length, ">0"),
+  home_lacks: (scene, words) => expect(filesWith(scene, words), []),
+  home_loses: (scene, words) => scene.await("an erasure", () => filesWith(scene, words), []),
+  /** Lets OpenClaw check the settings of channels that have no stand-in here. */
+  valid_config({ stage }, changes) {
+    const { config, env } = stage.prepare(merge(stage.agent, changes));
+    const HOME = `${stage.host.work}/schema`;
+    stage.host.write(`${HOME}/${stage.runtime.config.path}`, JSON.stringify(config));
+    execFileSync("openclaw", ["config", "validate"], { env: { HOME, PATH: env.PATH } });
+  },
+};
+
+/** @type {Steps} */
+export const STEPS = {
+  ...OF_GUESTS,
+  ...OF_MODEL,
+  ...OF_FAULTS,
+  ...OF_OWNER,
+  /** Runs steps for each item of a list, or for each number up to one. `{it}` is the item. */
+  async each(scene, { of, steps }) {
+    for (const it of Array.isArray(of) ? of : Array.from({ length: of }, (_, index) => index + 1)) {
+      Object.assign(scene.variables, { it }, isTable(it) && it);
+      await scene.run(steps);
+    }
+  },
+  /** Keeps the present time in a variable, rounded down to a second as the services do. */
+  now: ({ variables }, name) => (variables[name] = Date.now() - (Date.now() % 1000)),
+  async timed(scene, { steps }) {
+    const beganMs = Date.now();
+    await scene.run(steps);
+    scene.figures.seconds = (Date.now() - beganMs) / 1000;
+  },
+  /** Lets a fault last, or shows that something does not happen. */
+  pause_s: (_, seconds) => sleep(seconds * 1000),
+};
