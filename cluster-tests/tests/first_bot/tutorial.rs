@@ -47,19 +47,10 @@ impl Reader {
         screen
     }
 
-    fn pull_plug(&mut self, host: u32) {
-        // A new voter votes a moment after it joins, and the test types faster than a reader.
-        until(30, "three votes", || {
-            let nodes = self.machines.cluster.shell(host, "fleet-cluster node list -o json").out;
-            (nodes.matches(r#""votes": true"#).count() == 3).then_some(())
-        });
-        self.machines.cluster.power_off(host);
-    }
-
     fn follow(&mut self, host: u32, command: &str, shown: &[&str]) {
         let screen = match command.split(' ').collect::<Vec<_>>()[..] {
             ["apt", "install", "./fleet-*.deb"] => return self.machines.install(host),
-            ["poweroff", "--force", "--force"] => return self.pull_plug(host),
+            ["poweroff", "--force", "--force"] => return self.machines.cluster.power_off(host),
             ["fleet-cluster", "setup", ..] => self.set_up(host, command, shown),
             ["echo", ..] => {
                 assert!(shows(&self.join_line, &[command]), "{}", self.join_line);
