@@ -1,6 +1,9 @@
 //! Data of release 0.5.0, the first release with bots, domains and outboxes.
 
-use std::fs;
+use std::{
+    fs, thread,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::{Cluster, checkout, nanobots, until};
 use tempfile::TempDir;
@@ -41,7 +44,18 @@ fn prepare(cluster: &Cluster) -> Running {
 }
 
 fn await_text(cluster: &Cluster, text: &str) {
-    until(90, text, || services(cluster, "texts").contains(text).then_some(()));
+    let end = Instant::now() + Duration::from_secs(180);
+    while !services(cluster, "texts").contains(text) {
+        assert!(
+            Instant::now() < end,
+            "{text} is not in {}\n{}{}",
+            services(cluster, "texts"),
+            cluster.cli(&["status"]).out,
+            cluster.cli(&["agent", "logs", BOT]).out
+        );
+        // Each look starts a program, which takes processor time from the bot.
+        thread::sleep(Duration::from_millis(300));
+    }
 }
 
 /// Awaits the two answers that waited for Telegram, and the answer of the open turn.
