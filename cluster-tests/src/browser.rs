@@ -178,7 +178,11 @@ impl Browser {
     pub fn inspect(&mut self, name: &str) {
         self.save_picture(name);
         assert_eq!(self.value("document.documentElement.scrollWidth - innerWidth"), 0, "{name}");
-        assert_eq!(self.value("document.images.length"), 0, "{name}");
+        assert_eq!(
+            self.value("document.querySelectorAll('img:not(.file > img)').length"),
+            0,
+            "{name}"
+        );
         self.load_tool("axe", "axe-core/axe.min.js");
         let faults: &str = "axe.run({ preload: false }).then(({ violations }) => violations \
             .filter((it) => /serious|critical/.test(it.impact)).map((it) => [it.id, it.nodes[0].html]))";

@@ -13,6 +13,8 @@ use crate::{Cluster, report};
 const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
 /// The program that runs command-line agents, which early releases lack.
 const RUNNER: &str = "fleet-runner";
+/// The programs that agents run, and that lie side by side.
+const OF_AGENTS: [&str; 2] = [RUNNER, "fleet-knowledge"];
 
 static BINARY: OnceLock<PathBuf> = OnceLock::new();
 
@@ -69,10 +71,14 @@ impl Cluster {
     /// Adds a runner that agents can execute to settings, because the build folder may be closed to
     /// their users.
     pub(crate) fn with_runner(&self, settings: &str) -> String {
-        let (built, runner) = (binary().with_file_name(RUNNER), self.dir.path().join(RUNNER));
-        if built.exists() && !runner.exists() && fs::hard_link(&built, &runner).is_err() {
-            fs::copy(&built, &runner).unwrap();
+        for name in OF_AGENTS {
+            let built = binary().with_file_name(name);
+            let shared = self.dir.path().join(name);
+            if built.exists() && !shared.exists() && fs::hard_link(&built, &shared).is_err() {
+                fs::copy(&built, &shared).unwrap();
+            }
         }
+        let runner = self.dir.path().join(RUNNER);
         let entry = format!("runner = {runner:?}");
         let forms = [("[runtime_variables]\n", "\n"), ("runtime_variables = {", ",")];
         match forms.into_iter().find(|(start, _)| settings.contains(start)) {
@@ -87,8 +93,8 @@ impl Cluster {
     pub fn install(&mut self, number: u32, binary: &Path) {
         let folder = self.folder(number, "bin");
         fs::create_dir_all(&folder).unwrap();
-        let runner = binary.with_file_name(RUNNER).exists().then_some(RUNNER);
-        for program in PROGRAMS.into_iter().chain(runner) {
+        let later = OF_AGENTS.into_iter().filter(|it| binary.with_file_name(it).exists());
+        for program in PROGRAMS.into_iter().chain(later) {
             let new = folder.join(program).with_extension("new");
             fs::copy(binary.with_file_name(program), &new).unwrap();
             fs::rename(new, folder.join(program)).unwrap();

@@ -65,10 +65,10 @@ need_build_tools() {
 # Prints the version of the checkout, like 0.5.0.
 source_version() { sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/\1/p' "$root/Cargo.toml"; }
 
-programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner)
+programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner fleet-knowledge)
 
-# Returns whether a folder should have a program: has_program FOLDER PROGRAM. Early releases have no runner.
-has_program() { [ "$2" != fleet-runner ] || [ -e "$1/$2" ]; }
+# Returns whether a folder should have a program: has_program FOLDER PROGRAM. Earlier releases lack the last two.
+has_program() { [[ $2 != fleet-runner && $2 != fleet-knowledge ]] || [ -e "$1/$2" ]; }
 
 # Builds the programs, unless FLEET_BIN_DIR or an unpacked archive holds them: build_programs [PROFILE].
 #
@@ -83,7 +83,7 @@ build_programs() {
   local features=()
   [ "$profile" != quick ] || features=(--no-default-features --features fleet-cluster/server)
   cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
-    -p fleet-init -p fleet-process -p fleet-runner "${features[@]}"
+    -p fleet-init -p fleet-process -p fleet-runner -p fleet-knowledge "${features[@]}"
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 

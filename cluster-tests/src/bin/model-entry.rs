@@ -1,14 +1,16 @@
 //! A node's entry for models without a node, for the scenes of `gateways/contract`.
 //!
-//! Usage: `model-entry FOLDER FORMAT URL HISTORY_TOKENS`. Serves the route `main` to one bot on
-//! loopback, prints the port, and ends with its standard input.
+//! Usage: `model-entry FOLDER FORMAT URL HISTORY_TOKENS TOOLS`. Serves the route `main` to one bot
+//! on loopback, prints the port, and ends with its standard input. `TOOLS` is JSON with the keys
+//! `names`, `server`, `node` (the URL of a stand-in that copies HOME) and `home`.
 
 use std::{
     convert::Infallible,
     env,
-    future::{pending, ready},
+    future::pending,
     io::{self, Write},
     net::SocketAddrV4,
+    process::Command,
     sync::Arc,
 };
 
@@ -19,16 +21,23 @@ use fleet_proto::{
         Addressee, Allowance, FleetRoutes, SetRoutesRequest,
         model_entry_service_server::ModelEntryService,
     },
-    v1::{Member, ModelRoute, model_route::Api},
+    v1::{Bot, BotTools, KnowledgePassage, Member, ModelRoute, model_route::Api},
 };
 use fleet_types::{AgentId, HostPort};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-struct NoNode;
+struct NoNode(Value);
+
+impl NoNode {
+    fn text(&self, key: &str) -> String {
+        self.0[key].as_str().unwrap_or_default().into()
+    }
+}
 
 fn no_node<T>() -> Result<T, Status> {
     Err(Status::unimplemented("this entry has no node"))
@@ -52,12 +61,56 @@ impl Backend for NoNode {
         no_node()
     }
 
+    fn bot_of(&self, _: &AgentId) -> Option<Bot> {
+        let mut tools: Vec<String> = serde_json::from_value(self.0["names"].clone()).ok()?;
+        let mut take = |name: &str| tools.extract_if(.., |it| it == name).count() > 0;
+        let knowledge = take("search_knowledge");
+        let call_person = take("call_person");
+        let server =
+            (!tools.is_empty()).then(|| ("shop".into(), BotTools { route: "shop".into(), tools }));
+        Some(Bot { knowledge, call_person, tools: server.into_iter().collect(), ..Bot::default() })
+    }
+
+    fn note_test_call(&self, _: &str, _: &str) -> bool {
+        false
+    }
+
+    fn probe_soon(&self, _: &AgentId) {}
+
+    async fn search_knowledge(
+        &self,
+        _: &AgentId,
+        query: &str,
+    ) -> Result<Vec<KnowledgePassage>, Status> {
+        let request = json!({"op": "search_knowledge", "query": query}).to_string();
+        let program = env::current_exe()?.with_file_name("fleet-knowledge");
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", r#"printf %s "$0" | "$1""#, &request])
+            .arg(program)
+            .env("HOME", self.text("home"));
+        let reply: Value = serde_json::from_slice(&shell.output()?.stdout).unwrap_or_default();
+        let passage = |it: &Value| {
+            let [file, place, text] =
+                ["file", "place", "text"].map(|key| it[key].as_str().unwrap_or_default().into());
+            KnowledgePassage { file, place, text }
+        };
+        Ok(reply["passages"].as_array().into_iter().flatten().map(passage).collect())
+    }
+
+    async fn pass_tests(&self, _: &AgentId) -> Result<(), Status> {
+        no_node()
+    }
+
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {
         let id = key.strip_prefix("fk.")?.replace('.', "/").parse().ok()?;
+        let mut curl = Command::new("curl");
+        curl.args(["-sXPOST", "--noproxy", "*", &format!("{}/home/sync", self.text("node"))]);
+        let copy = move || curl.output().is_ok_and(|it| it.status.success());
         Some(KeyHolder {
             id,
             lease_ended: Box::pin(pending()),
-            copied: Box::pin(ready(None)),
+            copied: Box::pin(async { tokio::task::spawn_blocking(copy).await.ok() }),
             book_usage: Arc::new(|_, _, _| ()),
         })
     }
@@ -77,18 +130,25 @@ impl Backend for NoNode {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let [_, folder, format, url, history_tokens] = &Vec::from_iter(env::args())[..] else {
-        bail!("usage: model-entry FOLDER FORMAT URL HISTORY_TOKENS")
+    let [_, folder, format, url, history_tokens, tools] = &Vec::from_iter(env::args())[..] else {
+        bail!("usage: model-entry FOLDER FORMAT URL HISTORY_TOKENS TOOLS")
     };
     let api = if format == "anthropic" { Api::Anthropic } else { Api::Openai };
     let route = ModelRoute { api: api.into(), url: url.clone(), ..ModelRoute::default() };
+    let node = NoNode(serde_json::from_str(tools)?);
+    let shop = ModelRoute {
+        api: Api::Http.into(),
+        url: node.text("server"),
+        allow: vec!["POST /".into()],
+        ..ModelRoute::default()
+    };
     let fleet = FleetRoutes {
-        routes: [("main".into(), route)].into(),
+        routes: [("main".into(), route), ("shop".into(), shop)].into(),
         agents: [("bot".into(), Allowance::default())].into(),
         bots: [("bot".into(), history_tokens.parse()?)].into(),
         ..FleetRoutes::default()
     };
-    let entry = Arc::new(Entry::new(Arc::new(NoNode), folder.as_ref()));
+    let entry = Arc::new(Entry::new(Arc::new(node), folder.as_ref()));
     let routes = SetRoutesRequest { fleets: [("shop".into(), fleet)].into(), ..Default::default() };
     entry.set_routes(Request::new(routes)).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;

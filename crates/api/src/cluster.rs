@@ -144,6 +144,8 @@ impl Api {
             .chain(crate::status::route_problems::find(state, &self.meters, caller))
             .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))
             .chain(self.uncopied_problems(state, caller))
+            .chain(self.waiting_problems(state, caller))
+            .chain(crate::status::guest_problems::of_results(state, caller))
             .chain(crate::status::guest_problems::of_models(state, &self.meters, caller))
             .chain(task::overview::problems(state, &self.runtimes, caller))
             .chain(crate::status::webhook_problems::find(state, caller))

@@ -213,6 +213,7 @@ pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     tokio::spawn(replacement::keep_carrying(api.clone()));
     tokio::spawn(domain::keep_certified(api.clone()));
     tokio::spawn(notifier::watch_majority(api.clone(), timers));
+    tokio::spawn(notifier::keep_passing_on(api.clone()));
     tokio::spawn(notifier::keep_telling(api.clone(), timers));
 }
 

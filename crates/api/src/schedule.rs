@@ -58,6 +58,7 @@ fn next_time(terms: &ScheduleTerms) -> Result<(Times, Timestamp), Status> {
 impl Api {
     fn parse_schedule(
         &self,
+        caller: &Caller,
         stated: &v1::Schedule,
     ) -> Result<(ScheduleKey, ScheduleTerms), Status> {
         let key = parse_name("schedule.name", &stated.name)?;
@@ -72,6 +73,7 @@ impl Api {
             sealed: seal_text(&self.secrets.sealing, &key.0, &stated.text),
             session: stated.session.clone(),
             allows_overlap: stated.allow_overlap,
+            tell: self.parse_tell(caller, &key.0, "schedule.tell", stated.tell.as_ref())?,
             catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
                 .unwrap_or(CATCH_UP_MS),
             failures_max: Some(stated.attempts_max)
@@ -119,13 +121,14 @@ impl ScheduleService for Api {
         &self,
         request: Request<v1::SetScheduleRequest>,
     ) -> Result<Response<v1::SetScheduleResponse>, Status> {
+        let caller = Caller::of(&request)?;
         let message = request.get_ref();
         let client = self.client_version(&request, message.api_version, &message.request_id);
         let mut request = request.into_inner();
         let stated = request.schedule.get_or_insert_default();
         let (completed, kept_fields) =
             self.completed_schedule(stated.clone(), client.assumed()).await?;
-        let (key, terms) = self.parse_schedule(&completed)?;
+        let (key, terms) = self.parse_schedule(&caller, &completed)?;
         // The log holds a hash of the request, from which a reader could guess a short prompt.
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
@@ -170,11 +173,13 @@ impl ScheduleService for Api {
         let show = |schedule: &Schedule| {
             let text = caller.sees_values().then(|| self.text_of(&schedule.terms)).flatten();
             let text_hidden = text.is_none();
+            let shown = convert::schedule(schedule);
             v1::Schedule {
                 text: text.unwrap_or_default(),
                 text_hidden,
+                tell: shown.tell.filter(|_| !text_hidden),
                 warnings: warnings(&schedule.terms.cron),
-                ..convert::schedule(schedule)
+                ..shown
             }
         };
         let fill = |state: &State| {

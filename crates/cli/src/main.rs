@@ -115,6 +115,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Secret(_)
             | Command::Agent(_)
             | Command::Conversation(_)
+            | Command::Knowledge(_)
             | Command::Task(_)
             | Command::Schedule(_)
             | Command::Change(_)
@@ -155,6 +156,7 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => commands::fleet::run(&args.global, command).await,
         Command::Secret(command) => commands::secret::run(&args.global, command).await,
         Command::Agent(command) => Box::pin(commands::agent::run(&args.global, command)).await,
+        Command::Knowledge(it) => Box::pin(commands::knowledge::run(&args.global, it)).await,
         Command::Conversation(it) => Box::pin(commands::conversation::run(&args.global, it)).await,
         Command::Task(command) => Box::pin(commands::task::run(&args.global, command)).await,
         Command::Schedule(command) => {

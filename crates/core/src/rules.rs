@@ -207,6 +207,10 @@ pub const RULES_OF_CLAIMS: u32 = 12;
 /// First version that stores a route's provider, and a bot's time zone, history and transcription.
 pub const RULES_OF_GUESTS: u32 = 12;
 
+/// First version that stores a bot's tools, knowledge, notice and tests, its right to call a
+/// person, and the places for the results of tasks.
+pub const RULES_OF_SUPPORT: u32 = 12;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -7,6 +7,8 @@ use fleet_proto::{
 use fleet_types::Timestamp;
 use serde_json::Value;
 
+use crate::history::known_time;
+
 /// Longest ordinary time in which a customer's message makes no progress, in milliseconds.
 const STALL_MAX_MS: u64 = 60_000;
 
@@ -50,6 +52,8 @@ pub(crate) fn read(
         refused: count("refused"),
         login_refused: report["login_refused"] == true,
         counts: report.get("counts").map(read_counts),
+        waiting_guests: count("waiting_guests"),
+        wait_time: known_time(number("wait_ms")).map(timestamp),
         ..ChannelDelivery::default()
     };
     if delivery.unanswered > 0 {

@@ -8,7 +8,7 @@ use fleet_proto::{
     convert::api::timestamp,
     v1::{
         self,
-        conversation_message::{Author, Undelivered},
+        conversation_message::{Author, Kind, Undelivered},
     },
 };
 use fleet_types::Timestamp;
@@ -18,6 +18,7 @@ use crate::{channels::one_line, template::Variables};
 
 /// Longest name or preview, in characters.
 const LINE_CHARS_MAX: usize = 200;
+const QUERY_CHARS_MAX: usize = 1_000;
 /// The end of the year 9999, in milliseconds. JSON has no form for a later time.
 const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
@@ -35,6 +36,17 @@ pub struct History {
 }
 
 impl History {
+    /// Returns the command for a bot's knowledge, which lies beside the node's runner.
+    pub fn of_knowledge(variables: &Variables) -> Self {
+        let runner = variables.fill("{runner}").unwrap_or_default();
+        let program = Path::new(&runner).with_file_name("fleet-knowledge").display().to_string();
+        Self {
+            command: vec![program.clone()],
+            requires: Some(program),
+            environment: BTreeMap::new(),
+        }
+    }
+
     /// Returns whether the installation with these variables has the command. This blocks.
     pub fn is_installed(&self, variables: &Variables) -> bool {
         self.requires.iter().all(|it| variables.fill(it).is_ok_and(|it| Path::new(&it).exists()))
@@ -56,6 +68,12 @@ pub enum Request {
     Block { guest: String },
     Unblock { guest: String },
     Erase { guest: String },
+    Say { conversation: String, text: String, request_id: String },
+    File { file: String, offset: u32 },
+    PutKnowledge { file: String, size: u64, offset: u64, data: String, request_id: String },
+    ListKnowledge,
+    DeleteKnowledge { file: String },
+    SearchKnowledge { query: String },
 }
 
 impl Request {
@@ -63,8 +81,30 @@ impl Request {
     pub fn only_reads(&self) -> bool {
         matches!(
             self,
-            Self::List { .. } | Self::Read { .. } | Self::Export { .. } | Self::Count { .. }
+            Self::List { .. }
+                | Self::Read { .. }
+                | Self::Export { .. }
+                | Self::Count { .. }
+                | Self::File { .. }
+                | Self::ListKnowledge
+                | Self::SearchKnowledge { .. }
         )
+    }
+
+    /// Returns whether the request goes to `fleet-knowledge`, and not to the runtime's command.
+    pub fn is_about_knowledge(&self) -> bool {
+        matches!(
+            self,
+            Self::PutKnowledge { .. }
+                | Self::ListKnowledge
+                | Self::DeleteKnowledge { .. }
+                | Self::SearchKnowledge { .. }
+        )
+    }
+
+    /// Returns the request for a search, of which only the beginning counts.
+    pub fn search(query: &str) -> Self {
+        Self::SearchKnowledge { query: format!("{query:.QUERY_CHARS_MAX$}") }
     }
 }
 
@@ -91,6 +131,10 @@ pub enum Failure {
     Unsupported,
     /// A repeated request may succeed.
     NotNow,
+    /// A file for the knowledge has no readable text.
+    Unreadable,
+    /// The earlier parts of such a file are missing.
+    UploadLost,
     /// Any other failure.
     #[serde(other)]
     Refused,
@@ -114,6 +158,10 @@ pub struct Reply {
     pub accounts: BTreeMap<String, String>,
     pub erased: u32,
     pub remains: Vec<String>,
+    pub data: String,
+    pub size: u64,
+    pub files: Vec<KnowledgeFile>,
+    pub passages: Vec<Passage>,
 }
 
 impl Reply {
@@ -149,6 +197,8 @@ pub struct Conversation {
     preview: String,
     is_taken_over: bool,
     is_blocked: bool,
+    waits_since_ms: u64,
+    wait_reason: String,
 }
 
 /// The command's form of [`v1::ConversationMessage`].
@@ -160,6 +210,33 @@ pub struct Message {
     text: String,
     tool_calls: Vec<ToolCall>,
     undelivered: String,
+    kind: String,
+    files: Vec<GuestFile>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct GuestFile {
+    id: String,
+    media_type: String,
+}
+
+/// The command's form of [`v1::KnowledgeFile`].
+#[derive(Deserialize)]
+pub struct KnowledgeFile {
+    file: String,
+    size: u64,
+    passages: u32,
+    updated_ms: u64,
+    warning: String,
+}
+
+/// The command's form of [`v1::KnowledgePassage`].
+#[derive(Deserialize)]
+pub struct Passage {
+    file: String,
+    place: String,
+    text: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -178,7 +255,7 @@ pub struct Transcript {
     messages: Vec<Message>,
 }
 
-fn known_time(ms: u64) -> Option<Timestamp> {
+pub(crate) fn known_time(ms: u64) -> Option<Timestamp> {
     (1..=TIME_MAX_MS).contains(&ms).then_some(Timestamp(ms))
 }
 
@@ -194,6 +271,8 @@ impl From<Conversation> for v1::Conversation {
             preview: one_line(&it.preview, LINE_CHARS_MAX),
             taken_over: it.is_taken_over,
             blocked: it.is_blocked,
+            wait_time: known_time(it.waits_since_ms).map(timestamp),
+            wait_reason: one_line(&it.wait_reason, LINE_CHARS_MAX),
         }
     }
 }
@@ -211,6 +290,8 @@ impl From<Message> for v1::ConversationMessage {
             "waiting" => Undelivered::Waiting,
             _ => Undelivered::Failed,
         };
+        let kind = Kind::from_str_name(&format!("KIND_{}", it.kind.to_uppercase()));
+        let file = |GuestFile { id, media_type }| v1::ConversationFile { id, media_type };
         let call = |ToolCall { name, arguments, result }| v1::ConversationToolCall {
             tool: one_line(&name, LINE_CHARS_MAX),
             arguments,
@@ -222,6 +303,8 @@ impl From<Message> for v1::ConversationMessage {
             text: it.text,
             tool_calls: it.tool_calls.into_iter().map(call).collect(),
             undelivered: undelivered.into(),
+            kind: kind.unwrap_or_default().into(),
+            files: it.files.into_iter().map(file).collect(),
         }
     }
 }
@@ -230,5 +313,23 @@ impl From<Transcript> for v1::Transcript {
     fn from(it: Transcript) -> Self {
         let messages = it.messages.into_iter().map(Into::into).collect();
         Self { conversation: Some(it.conversation.into()), messages }
+    }
+}
+
+impl From<KnowledgeFile> for v1::KnowledgeFile {
+    fn from(it: KnowledgeFile) -> Self {
+        Self {
+            file: it.file,
+            size_bytes: it.size,
+            passage_count: it.passages,
+            update_time: known_time(it.updated_ms).map(timestamp),
+            warning: it.warning,
+        }
+    }
+}
+
+impl From<Passage> for v1::KnowledgePassage {
+    fn from(Passage { file, place, text }: Passage) -> Self {
+        Self { file, place, text }
     }
 }

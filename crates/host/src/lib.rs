@@ -60,6 +60,7 @@ pub mod service;
 
 pub use access::{Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running};
 pub use agent::{
+    bot_tests,
     context::{ClassContext, Observed},
     outcomes::OpenMessage,
     turns::ModelCall,

@@ -3,7 +3,10 @@
 use std::{net::SocketAddrV4, sync::Arc};
 
 use fleet_core::model::{Price, TokenCounts};
-use fleet_proto::{host::Addressee, v1::Member};
+use fleet_proto::{
+    host::Addressee,
+    v1::{Bot, KnowledgePassage, Member},
+};
 use fleet_types::{AgentId, HostPort};
 use futures::future::BoxFuture;
 use tokio::{
@@ -75,6 +78,31 @@ pub trait Backend: Send + Sync {
     /// # Errors
     /// If the agent gives no reply.
     async fn send_trial_message(&self, id: &AgentId, text: &str) -> Result<String, Status>;
+
+    /// Returns the settings of a bot on this node.
+    fn bot_of(&self, id: &AgentId) -> Option<Bot>;
+
+    /// Returns whether a conversation is a test, and then records the call of a tool.
+    fn note_test_call(&self, conversation: &str, tool: &str) -> bool;
+
+    /// Lets the node read soon which guests of a bot wait.
+    fn probe_soon(&self, id: &AgentId);
+
+    /// Searches the files of a bot on this node.
+    ///
+    /// # Errors
+    /// If the search does not end.
+    async fn search_knowledge(
+        &self,
+        id: &AgentId,
+        query: &str,
+    ) -> Result<Vec<KnowledgePassage>, Status>;
+
+    /// Runs the tests of a bot on this node, if it has any.
+    ///
+    /// # Errors
+    /// `ABORTED` describes a failed test.
+    async fn pass_tests(&self, id: &AgentId) -> Result<(), Status>;
 
     /// Returns the agent of this node that has a key; none if there is no such agent, or if the
     /// agent has no lease.

@@ -88,3 +88,11 @@ pub async fn check(
         Err(_) => Ok(()),
     }
 }
+
+/// Fails if the leader would drop the place for the result of a task.
+pub async fn require_tell(
+    client: &Client,
+    stated: Option<&fleet_proto::v1::Tell>,
+) -> Result<(), Status> {
+    require(client, stated.map_or(0, |_| fleet_core::rules::RULES_OF_SUPPORT)).await
+}

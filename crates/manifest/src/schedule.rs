@@ -43,6 +43,8 @@ pub async fn set(
     client: &Client,
     request: SetScheduleRequest,
 ) -> Result<SetScheduleResponse, Status> {
+    older_leader::require_tell(client, request.schedule.as_ref().and_then(|it| it.tell.as_ref()))
+        .await?;
     let has_limits = |it: &v1::Schedule| it.attempts_max > 0 || it.attempt_timeout.is_some();
     if request.schedule.as_ref().is_some_and(has_limits) {
         older_leader::require(client, RULES_OF_SCHEDULE_LIMITS).await?;

@@ -74,6 +74,7 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
         ("CHANGE_IN_THE_WAY", _) => "The operator is changing this bot. Try again later.",
         ("ETAG_OUTDATED", _) => "Somebody else has changed this meanwhile.",
         ("NOTHING_TO_UNDO", _) => "Only the latest edit can be undone, once.",
+        ("UPLOAD_LOST", _) => "The upload was interrupted. Add the file again.",
         ("NOT_TAKEN_OVER", _) => "The bot has this chat. Take the chat over first.",
         ("REPLY_LOST", _) => "The answer was lost. The agent may have acted all the same.",
         ("NOT_SUPPORTED", _) | (_, Code::Unimplemented) => "This agent cannot do that.",

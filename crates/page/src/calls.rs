@@ -1,17 +1,20 @@
 //! Makes any unary call of the public API for `POST /call/SERVICE/METHOD`.
 
+use std::time::Duration;
+
 use fleet_client::{
     json::{call, is_served, request::Reader, response_json},
     request_id,
 };
 use fleet_proto::inspect;
+use fleet_types::limits::BOT_TESTS_SECONDS_MAX;
 use serde_json::Value;
 use tonic::Status;
 
 use crate::{actions::WAKING_MAX, visitors::Visitor};
 
 /// Beginnings of the names of the methods that only read.
-const READING: [&str; 6] = ["Get", "List", "Explain", "Export", "Plan", "Wait"];
+const READING: [&str; 7] = ["Search", "Get", "List", "Explain", "Export", "Plan", "Wait"];
 
 /// Calls the method `SERVICE/METHOD` with the visitor's credential, and returns the response.
 ///
@@ -25,7 +28,9 @@ pub(crate) async fn run(visitor: &Visitor, name: &str, json: &[u8]) -> Result<St
     let idempotency_key = (!has_id).then(request_id);
     let reader = Reader { message: method.input(), idempotency_key, has_secret: true };
     let request = reader.read(json)?;
-    let client = visitor.client.with_attempt(WAKING_MAX);
+    let tests =
+        Duration::from_secs(if method.name() == "TestBot" { BOT_TESTS_SECONDS_MAX } else { 0 });
+    let client = visitor.client.with_attempt(WAKING_MAX + tests);
     let send = |link| call::send(link, path.clone(), request.clone());
     let response = if READING.iter().any(|start| method.name().starts_with(start)) {
         client.call(send).await?

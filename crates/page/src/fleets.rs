@@ -105,6 +105,7 @@ pub(crate) async fn activity(client: &Client, name: &str) -> Result<Value, Statu
 
 fn agent_row(visitor: &Visitor, agent: &Agent) -> Value {
     let has_conversations = agent.features.iter().any(|it| it == "conversations");
+    let deliveries = agent.channels.iter().flat_map(|it| &it.delivery);
     let channels: Value = agent
         .channels
         .iter()
@@ -117,6 +118,7 @@ fn agent_row(visitor: &Visitor, agent: &Agent) -> Value {
         "reason": agent.condition.as_ref().map(|it| short(it.reason().as_str_name())),
         "channels": channels,
         "features": agent.features,
+        "waitingGuests": deliveries.map(|it| u64::from(it.waiting_guests)).sum::<u64>(),
         "isCounted": has_conversations && visitor.may_call("GetActivity"),
     })
 }

@@ -35,6 +35,8 @@ const STREAMS_MAX: usize = 384;
 /// Largest body of an action, in bytes.
 const BODY_BYTES_MAX: usize = 128 << 10;
 
+/// Largest body with a part of a file, in bytes.
+const PART_BYTES_MAX: usize = 512 << 10;
 /// Longest path of a request, in bytes.
 const PATH_BYTES_MAX: usize = 512;
 
@@ -42,7 +44,8 @@ const PATH_BYTES_MAX: usize = 512;
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+         img-src 'self' blob:; media-src blob:; \
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     ),
     ("x-content-type-options", "nosniff"),
@@ -101,7 +104,7 @@ fn bearer(head: &Parts) -> Option<&str> {
     text_of(head, header::AUTHORIZATION).strip_prefix("Bearer ")
 }
 
-async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Status> {
+async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Status> {
     let mut bytes: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let part: Bytes = frame
@@ -109,8 +112,8 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Status> {
             .into_data()
             .unwrap_or_default();
         bytes.extend(part);
-        if bytes.len() > BODY_BYTES_MAX {
-            let why: String = format!("The request has more than {BODY_BYTES_MAX} bytes.");
+        if bytes.len() > bytes_max {
+            let why: String = format!("The request has more than {bytes_max} bytes.");
             return Err(Status::invalid_argument(why));
         }
     }
@@ -278,7 +281,9 @@ impl Site {
             return Err(Status::permission_denied("This link only looks."));
         }
         let slow = |_| Status::invalid_argument("The request arrived too slowly.");
-        let body = timeout(REQUEST_MAX, read_body(body)).await.map_err(slow)??;
+        let bytes_max =
+            if rest == "BotService/PutKnowledge" { PART_BYTES_MAX } else { BODY_BYTES_MAX };
+        let body = timeout(REQUEST_MAX, read_body(body, bytes_max)).await.map_err(slow)??;
         // Only a visitor who has logged in keeps a connection when room is short.
         caller.note(true);
         let content: Content = match kind {

@@ -511,7 +511,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(tasks::with_queues().0)
         .chain([tasks::limited_schedule().0])
         .chain(hosting::records())
-        .chain([tasks::with_details().0])
+        .chain([tasks::with_details().0, tasks::telling().0])
     {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
@@ -528,6 +528,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain([(0, bots::operation()), (1, bots::forgetting())]);
     let all = all.chain([(2, bots::listening()), (2, routes::with_provider())]);
     let all = all.chain([(0, setup::operation())]);
+    let all = all.chain((3..).zip(tasks::telling().1));
     let all = all.chain(outcomes::operations().into_iter().enumerate());
     let all = all.chain(healing::operations().into_iter().enumerate());
     let all = all.chain(hosting::operations().into_iter().enumerate());
@@ -639,6 +640,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(separation::operations())
         .chain(healing::operations())
         .chain(outcomes::operations())
+        .chain(tasks::telling().1)
         .chain(replacements::operations())
         .chain(compatibility::operations())
         .chain(bounds::operations())
@@ -739,6 +741,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain([setup::operation()])
             .chain(healing::operations())
             .chain(outcomes::operations())
+            .chain(tasks::telling().1)
             .chain(replacements::operations())
             .chain(compatibility::operations())
             .chain(reseal::operations())

@@ -13,6 +13,7 @@ mod decode;
 pub mod dotenv;
 mod error;
 pub mod escape;
+pub mod guess;
 pub mod json;
 mod node;
 mod scalar;

@@ -355,3 +355,10 @@ pub const GUEST_MESSAGES_MAX: u32 = 1_000_000;
 pub const SETUP_TIMEOUT_S: u32 = 1_800;
 /// Longest timeout that an agent may state for its setup or its start, in seconds.
 pub const START_TIMEOUT_S_MAX: u32 = 21_600;
+
+/// Largest file of a bot's knowledge, in bytes.
+pub const KNOWLEDGE_FILE_BYTES_MAX: usize = 20 << 20;
+/// Largest part of such a file in one call, in bytes.
+pub const KNOWLEDGE_PART_BYTES_MAX: usize = 1 << 20;
+/// Longest time for all tests of a bot, in seconds.
+pub const BOT_TESTS_SECONDS_MAX: u64 = 600;

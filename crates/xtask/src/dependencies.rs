@@ -21,6 +21,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-process", &["fleet-types", "fleet-guard", "fleet-init"]),
     ("fleet-init", &[]),
     ("fleet-runner", &["fleet-types"]),
+    ("fleet-knowledge", &["fleet-text"]),
     ("fleet-mutants", &[]),
     ("fleet-guard", &["fleet-types", "fleet-init", "fleet-mutants"]),
     ("fleet-home", &["fleet-types", "fleet-proto"]),

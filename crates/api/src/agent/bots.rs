@@ -5,10 +5,15 @@ use std::collections::BTreeSet;
 use fleet_control::leader::tasks::cron::zone_name;
 use fleet_core::{
     AgentSpec,
-    model::{BundleFile, ModelApi, Models, allows_model},
+    model::{BotTools, BundleFile, ModelApi, Models, Provider, allows_model},
 };
 use fleet_definition::config_merge;
-use fleet_proto::{convert::bots, error::invalid_field, v1};
+use fleet_proto::{
+    convert::{bot_tools::server_path, bots},
+    error::invalid_field,
+    request_rule::RequestRule,
+    v1,
+};
 use serde_json::Value;
 use tonic::Status;
 
@@ -43,6 +48,19 @@ fn check_transcription(stated: &str, models: &Models) -> Result<(), String> {
     Err(format!("{stated:?} {why}"))
 }
 
+fn check_server(BotTools { route: name, .. }: &BotTools, models: &Models) -> Result<(), String> {
+    let route = models.routes.get(name).filter(|it| it.api == ModelApi::Http);
+    let route =
+        route.ok_or_else(|| format!("{name} is no route with `api: http`: add it to `models`"))?;
+    let path = server_path(matches!(route.provider, Provider::Agent(_)));
+    let path = if path.is_empty() { "/" } else { path };
+    let mut rules = route.options.allow.iter().filter_map(|it| RequestRule::parse(it));
+    if rules.any(|it| it.allows("POST", path)) {
+        return Ok(());
+    }
+    Err(format!("route {name} does not let MCP pass: add \"POST {path}\" to its `allow`"))
+}
+
 impl Api {
     /// Merges the configurations of a fleet, of an agent and of its bot. A text that is no JSON
     /// counts as empty, because another check refuses that text.
@@ -59,6 +77,16 @@ impl Api {
         check_zone(&bot.time_zone).map_err(|why| bots::invalid("time_zone", why))?;
         check_transcription(&bot.transcription, &fleet.models)
             .map_err(|why| bots::invalid("transcription", why))?;
+        for (name, server) in &bot.tools {
+            check_server(server, &fleet.models)
+                .map_err(|why| bots::invalid(&format!("tools.{name}.route"), why))?;
+        }
+        if spec.model.is_empty() && !(bot.tools.is_empty() && bot.tests.is_empty()) {
+            return Err(bots::invalid(
+                "",
+                "has tools or tests, whose trial needs a route: state `model`",
+            ));
+        }
         let bot = bots::bot(bot);
         let settings = self.runtimes.bot_settings(spec.runtime.as_str(), &bot);
         let settings = settings.map_err(|it| bots::invalid(&it.key, it.why))?;

@@ -31,6 +31,10 @@ use crate::Api;
 type Answer<T> = Result<Response<T>, Status>;
 
 impl Api {
+    pub(crate) fn domain_host(&self, state: &fleet_core::State) -> Option<String> {
+        Some(self.certification(state)?.domain.host)
+    }
+
     /// Returns the domain as far as a node may know it, from this voter's own state.
     pub fn site_for(&self, node: NodeId) -> GetSiteResponse {
         self.raft.read(|state| {

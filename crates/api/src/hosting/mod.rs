@@ -35,6 +35,8 @@ impl Api {
             ("admit", admits && runtime.is_some_and(|it| it.persons.is_some())),
             ("conversations", runtime.is_some_and(|it| it.history.is_some())),
             ("edit", agent.wanted().bot.is_some()),
+            ("knowledge", bot.is_some_and(|it| it.knowledge)),
+            ("tests", bot.is_some_and(|it| !it.tests.is_empty())),
         ];
         shown.features = features.iter().filter(|it| it.1).map(|it| it.0.into()).collect();
         if shown.state() == v1::agent::State::Stopped && state.suspension(&agent.id.fleet).is_some()

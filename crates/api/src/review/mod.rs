@@ -7,8 +7,11 @@ mod schemas;
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use fleet_core::{AgentSpec, ChangeFleet, Lifecycle, State, model::Bundle};
-use fleet_definition::{config_merge, directives};
+use fleet_core::{
+    AgentSpec, ChangeFleet, Lifecycle, State,
+    model::{Bundle, BundleFile},
+};
+use fleet_definition::{bots::skills, config_merge, directives};
 use fleet_proto::error::{Part, invalid_field};
 use fleet_types::{AgentId, RuntimeName};
 use tonic::Status;
@@ -32,13 +35,14 @@ pub(crate) struct Stated<'a> {
 }
 
 impl Stated<'_> {
+    fn files<'a>(&'a self, state: &'a State, digest: &str) -> &'a [BundleFile] {
+        let stated = self.bundles.iter().find(|it| it.digest == digest);
+        stated.or_else(|| state.bundle(&self.id.fleet, digest)).map_or(&[], |it| &it.files)
+    }
+
     fn paths<'a>(&'a self, state: &'a State) -> Vec<&'a str> {
-        let bundle = |digest: &String| {
-            let stated = self.bundles.iter().find(|it| it.digest == *digest);
-            stated.or_else(|| state.bundle(&self.id.fleet, digest))
-        };
-        let bundles = [&self.fleet.shared.files, &self.spec.files].into_iter().filter_map(bundle);
-        bundles.flat_map(|it| it.files.iter()).map(|file| file.path.as_str()).collect()
+        let digests = [&self.fleet.shared.files, &self.spec.files].into_iter();
+        digests.flat_map(|it| self.files(state, it)).map(|file| file.path.as_str()).collect()
     }
 }
 
@@ -112,6 +116,13 @@ impl Api {
     async fn review_alike(&self, alike: &[Stated<'_>], review: &mut Review) {
         let agent @ Stated { id, spec, fleet, .. } = &alike[0];
         let Some(runtime) = self.runtimes.get(&spec.runtime) else { return };
+        if let Some(bot) = spec.bot.as_deref().map(fleet_proto::convert::bots::bot) {
+            // Releases have accepted such skills, so they get only a warning.
+            let files = self.raft.read(|state| agent.files(state, spec.skills()).to_vec());
+            for text in files.iter().filter_map(|it| skills::flaw(&bot, &it.path, &it.content)) {
+                review.warn(alike, text);
+            }
+        }
         let Some(table) = &runtime.schema else { return };
         // Earlier checks have refused a text that is no JSON.
         let config = config_merge::combine([fleet.config.as_str(), &spec.config]);

@@ -2,18 +2,30 @@
 //!
 //! Such a bot still counts as serving, because one guest must not be able to stop a change.
 
+use std::collections::BTreeMap;
+
 use fleet_control::{
     auth::caller::Caller,
     leader::{Meters, Observed},
 };
 use fleet_core::{Agent, Desired, State};
 use fleet_proto::{
+    convert::tell,
     resource,
     v1::{ChannelStatus, Problem},
 };
 use fleet_text::words::some_of;
 
-use super::problems::{about, problem};
+use super::{
+    notifier::{hears_calls, waits_of},
+    problems::{about, problem},
+};
+use crate::Api;
+
+/// Age of a result from which its delay is a problem, and up to which its failure is one.
+const UNDELIVERED_MS: std::ops::Range<u64> = 60_000..2 * 3_600_000;
+/// On these channels, the id of a person also names the chat with that person.
+const OWNER_CHANNELS: [&str; 2] = ["telegram", "whatsapp"];
 
 /// Fewer refusals in a row may come from guests who have blocked the bot.
 const REFUSED_CHATS_MIN: u32 = 3;
@@ -64,4 +76,67 @@ pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<
         Some(about(resource::fleet(&fleet), problem("MODEL_ENDS", message, action)))
     };
     meters.shutdown_dates().into_iter().filter_map(describe).collect()
+}
+
+/// Names the latest result of each fleet that has not reached the place in its `tell`.
+pub(crate) fn of_results(state: &State, caller: &Caller) -> Vec<Problem> {
+    let now = fleet_runtime::clock::now();
+    let mut latest = BTreeMap::new();
+    for task in state.undelivered_tasks().filter(|it| caller.sees(&it.agent.fleet)) {
+        let age_ms = now.0.saturating_sub(task.ended.0);
+        if age_ms < UNDELIVERED_MS.end && (age_ms >= UNDELIVERED_MS.start || !task.is_untold()) {
+            latest.insert(&task.agent.fleet, task);
+        }
+    }
+    let problems = latest.into_iter().map(|(fleet, task)| {
+        let why = if task.is_untold() { "the cluster keeps trying" } else { tell::state(task).1 };
+        let message =
+            format!("the result of task {fleet}/{} has not reached its place: {why}", task.id);
+        let action =
+            "`fleet-cluster task get` shows the result and the place; this ends after 2 hours";
+        about(resource::fleet(fleet), problem("RESULT_UNDELIVERED", message, action))
+    });
+    problems.collect()
+}
+
+impl Api {
+    /// Names the bots whose guests wait for a person, and those whose calls nobody would hear.
+    pub(crate) fn waiting_problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut heard_fleets = BTreeMap::new();
+        for agent in state.agents().values() {
+            let id = &agent.id;
+            let Some(bot) =
+                agent.spec.bot.as_ref().filter(|it| it.call_person && caller.sees(&id.fleet))
+            else {
+                continue;
+            };
+            if let Some((count, _)) = waits_of(self, agent) {
+                let message = format!("guests who wait for a person at {id}: {count}");
+                let action = format!("`fleet-cluster conversation list {id}` shows them first");
+                problems
+                    .push(about(resource::agent(id), problem("GUESTS_WAITING", message, &action)));
+            }
+            let has_chat = bot
+                .channels
+                .iter()
+                .any(|(name, it)| OWNER_CHANNELS.contains(&name.as_str()) && !it.me.is_empty());
+            let has_notifier = || {
+                state
+                    .notifiers()
+                    .values()
+                    .any(|it| hears_calls(state, it, &id.fleet) && self.takes_texts(it))
+            };
+            if !has_chat && !*heard_fleets.entry(&id.fleet).or_insert_with(has_notifier) {
+                let message = format!("nobody gets a message when {id} calls a person");
+                let action =
+                    "state your own id as `me` of its Telegram or WhatsApp, or add a notifier";
+                problems.push(about(
+                    resource::agent(id),
+                    problem("OWNER_UNREACHABLE", message, action),
+                ));
+            }
+        }
+        problems
+    }
 }

@@ -208,10 +208,12 @@ impl Api {
             is_chat: false,
             ..request.clone()
         };
+        let fleet = resource::parse_fleet("parent", &request.parent)?;
         let or = |stated: u32, usual: u32| if stated == 0 { usual } else { stated };
         Ok(TaskTerms {
             priority: super::queue::parse_priority(request.priority)?,
             title: title::parse(&request.title)?,
+            tell: self.parse_tell(caller, &fleet, "tell", request.tell.as_ref())?,
             fingerprint: keyed_number(key, &content.encode_to_vec()),
             session,
             even_if_failed,

@@ -142,6 +142,7 @@ impl Api {
             shown.result_cut = !shown.result_gone;
         }
         if !shown.texts_hidden {
+            shown.tell = task.terms.tell.as_deref().map(fleet_proto::convert::tell::show);
             let key = &self.secrets.sealing;
             let texts = [state.task_text(TextKey::Prompt(task.id.submission())), result];
             [shown.text, shown.result] = texts.map(|text| {

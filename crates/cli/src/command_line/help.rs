@@ -14,7 +14,7 @@ type Group = (&'static str, &'static str);
 fn command_groups(path: &str) -> &'static [Group] {
     match path {
         "" => &[
-            ("Daily work", "status agent conversation task schedule fleet secret"),
+            ("Daily work", "status agent conversation knowledge task schedule fleet secret"),
             ("Manifests and changes", "plan apply change export delete"),
             ("Monitoring", "top web events usage audit notify"),
             ("Nodes and placement", "node placement rebalance failover port"),
@@ -25,14 +25,14 @@ fn command_groups(path: &str) -> &'static [Group] {
         ],
         "agent" => &[
             ("Inspect", "list get logs events explain"),
-            ("Use", "send exec connect tools login admit"),
+            ("Use", "send exec connect tools test login admit"),
             ("Run", "start stop restart move"),
             ("Define", "create update edit-bot import delete"),
             ("Stored data", "home reset-config"),
         ],
         "conversation" => &[
             ("Read", "list read export activity"),
-            ("Answer in person", "take-over answer hand-back"),
+            ("Answer in person", "take-over answer hand-back say"),
             ("Guests", "block unblock erase"),
         ],
         "fleet" => &[
@@ -54,6 +54,7 @@ fn command_groups(path: &str) -> &'static [Group] {
 }
 
 const WAITING: Group = ("Waiting", "wait no-wait timeout");
+const TELLING: (&str, &str) = ("Place for the result", "tell tell-bot tell-notifier");
 const THIS_NODE: Group = ("This node", "advertise name listen config no-start timeout");
 const CREDENTIALS: Group = ("Credentials", "password-file ca ssh-key ssh-known-hosts");
 
@@ -62,7 +63,7 @@ const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version setup setup-timeout"),
     ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
     ("Guests of a bot", "audience allow guest-messages-per-day forget-after remove-allow"),
-    ("Messages to a bot", "time-zone history-tokens transcription"),
+    ("Messages to a bot", "time-zone history-tokens transcription notice knowledge call-person"),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route remove-route"),
     (
@@ -100,11 +101,14 @@ fn option_groups(path: &str) -> &'static [Group] {
             ("Files", "file clean-workspace keep-result save overwrite print"),
             ("Order and batches", "priority after even-if-failed each at-once"),
             ("Limits", "attempts attempt-timeout deadline"),
+            TELLING,
             WAITING,
         ],
-        "schedule create" => {
-            &[("Times", "cron zone catch-up allow-overlap"), ("Limits", "attempts attempt-timeout")]
-        }
+        "schedule create" => &[
+            ("Times", "cron zone catch-up allow-overlap"),
+            ("Limits", "attempts attempt-timeout"),
+            TELLING,
+        ],
         "agent edit-bot" => &[("Channel", "channel credential invite uninvite"), WAITING],
         "apply" => &[("Pipelines", "plan key results reset retry prune-each-fleet")],
         "compatibility set" => &[

@@ -24,6 +24,7 @@ use crate::{
         events::Events,
         failover::Failover,
         fleet::Fleet,
+        knowledge::Knowledge,
         manifest::{apply::Apply, delete::Delete, export::Export, plan::Planning},
         manual::Manual,
         node::Node,
@@ -206,6 +207,9 @@ pub enum Command {
     /// Read the conversations of a bot, take one over, and block or erase a guest
     #[command(subcommand, alias = "conversations")]
     Conversation(Conversation),
+    /// Manage the files that a bot searches, such as a price list
+    #[command(subcommand)]
+    Knowledge(Knowledge),
     /// Manage schedules, which submit tasks at the times of cron lines
     #[command(subcommand, aliases = ["schedules", "cron"])]
     Schedule(Schedule),

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use fleet_client::Client;
 use fleet_proto::v1::{
-    self, access_service_client::AccessServiceClient,
+    self, access_service_client::AccessServiceClient, conversation_message::Kind,
     conversation_service_client::ConversationServiceClient as Service,
 };
 use prost_types::Timestamp;
@@ -26,7 +26,7 @@ const READ_WAIT: Duration = Duration::from_secs(30);
 /// Commands for the conversations of a bot.
 #[derive(Subcommand)]
 pub enum Conversation {
-    /// List the conversations of a bot, the latest first
+    /// List the conversations of a bot, waiting guests first and then the latest
     #[command(alias = "ls")]
     List {
         #[command(flatten)]
@@ -55,7 +55,14 @@ pub enum Conversation {
         /// The answer
         text: String,
     },
-    /// Let the bot answer in a conversation again
+    /// Send a text to the guest of a conversation, without a takeover
+    Say {
+        #[command(flatten)]
+        chat: Chat,
+        /// The text
+        text: String,
+    },
+    /// Let the bot answer in a conversation again, and end its guest's wait for a person
     HandBack(Chat),
     /// Make the bot drop all messages of a guest
     Block(Guest),
@@ -102,6 +109,8 @@ pub struct Guest {
 fn row(chat: &v1::Conversation, is_wide: bool) -> Vec<String> {
     let state = match (chat.blocked, chat.taken_over) {
         (true, _) => "blocked",
+        (false, true) if chat.wait_time.is_some() => "taken over, WAITS",
+        (false, false) if chat.wait_time.is_some() => "WAITS",
         (false, true) => "taken over",
         (false, false) => "-",
     };
@@ -118,17 +127,26 @@ fn row(chat: &v1::Conversation, is_wide: bool) -> Vec<String> {
 }
 
 /// Indents every line of a text, so that no guest can forge the heading of a message.
-fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     text.lines().map(|line| format!("\n  | {line}")).collect()
 }
 
 fn transcript(chat: Option<&v1::Conversation>, messages: &[v1::ConversationMessage]) -> String {
     let chat = chat.cloned().unwrap_or_default();
     let mut text = format!("conversation {} with {} {:?}", chat.id, chat.guest, chat.guest_name);
+    if chat.wait_time.is_some() {
+        text += &format!("\nwaits for a person{}", quoted(&chat.wait_reason));
+    }
     for message in messages {
         let time = message.create_time.map(|it| Timestamp { nanos: 0, ..it }.to_string());
         let time = time.unwrap_or_else(|| "-".into());
         text += &format!("\n{time} {}", message.author_name());
+        text += match message.kind() {
+            Kind::Step if !message.text.is_empty() => " (inner step, not sent)",
+            Kind::Apology => " (after a failure)",
+            Kind::Limit => " (at the daily limit)",
+            _ => "",
+        };
         if let Some(state) = message.undelivered_name() {
             text += &format!(" (NOT DELIVERED: {state})");
         }
@@ -278,8 +296,16 @@ pub async fn run(global: &Global, command: Conversation) -> Result<ExitCode> {
             let said = "answer queued; `conversation read` marks it unless it is delivered";
             print(format, "AnswerConversationResponse", &done, |_| said.into())
         }
+        Conversation::Say { chat: Chat { agent, conversation }, text } => {
+            let name = parse_agent(&agent)?.1;
+            let request =
+                v1::SayInConversationRequest { name, conversation, text, request_id: request_id() };
+            let done = call!(writer, Service::say_in_conversation, request).await?;
+            let said = "text queued; `conversation read` marks it unless it is delivered";
+            print(format, "SayInConversationResponse", &done, |_| said.into())
+        }
         Conversation::HandBack(Chat { agent, conversation }) => {
-            let said = format!("{agent} answers in {conversation} from the next message on");
+            let said = format!("{agent} answers in {conversation} again");
             let name = parse_agent(&agent)?.1;
             let request = v1::HandBackConversationRequest { name, conversation };
             let done = call!(writer, Service::hand_back_conversation, request).await?;

@@ -18,6 +18,7 @@ pub mod failover;
 pub mod fleet;
 mod hosting;
 pub mod idle;
+pub mod knowledge;
 #[cfg(feature = "server")]
 pub mod machine;
 pub mod manifest;

@@ -96,6 +96,8 @@ pub struct Create {
     /// Submit a task even while the task of the previous time is open
     #[arg(long)]
     allow_overlap: bool,
+    #[command(flatten)]
+    tell: super::task::tell::TellOptions,
     /// Longest delay with which a missed time still fires, from 1m to 7d [default: 1h]
     #[arg(long, value_parser = seconds, value_name = "TIME")]
     catch_up: Option<u64>,
@@ -203,6 +205,7 @@ fn sheet(schedule: &v1::Schedule) -> String {
         ("last", moment(schedule.last_time.as_ref())),
         ("last task", outcome(schedule)),
         ("session", schedule.session.clone()),
+        ("tell", super::task::tell::words(schedule.tell.as_ref())),
         ("overlap", if schedule.allow_overlap { "allowed".into() } else { String::new() }),
         ("catch up", catch_up.map(output::duration).unwrap_or_default()),
         ("attempts", attempts.unwrap_or_default()),
@@ -226,6 +229,7 @@ async fn create(global: &Global, client: &Client, args: Create) -> Result<()> {
         text: args.prompt.read(SCHEDULE_TEXT_BYTES_MAX)?,
         session: args.session.unwrap_or_default(),
         allow_overlap: args.allow_overlap,
+        tell: args.tell.place(),
         catch_up: args.catch_up.map(span),
         attempts_max: args.attempts.unwrap_or_default(),
         attempt_timeout: args.attempt_timeout.map(span),

@@ -40,7 +40,9 @@ const WATCHING: Duration = Duration::from_secs(2);
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 7] = [
+const HINTS: [&str; 9] = [
+    "GUESTS_WAITING",
+    "OWNER_UNREACHABLE",
     "MODEL_ENDS",
     "NODES_UNEVEN",
     "NODE_DEGRADED",
@@ -182,7 +184,10 @@ fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     let overlooked = |problem: &Problem| {
         ignored.contains(&problem.reason)
             || (is_hint(problem) && !args.strict)
-            || problem.reason == "GUESTS_NOT_SEPARATED"
+            || matches!(
+                problem.reason.as_str(),
+                "GUESTS_NOT_SEPARATED" | "GUESTS_WAITING" | "OWNER_UNREACHABLE"
+            )
             || problem.reason == "NODES_UNEVEN"
     };
     problems.iter().all(overlooked)
@@ -299,6 +304,10 @@ mod tests {
         assert!(is_healthy(&hint, &args("", false)) && !is_healthy(&hint, &args("", true)));
         assert!(is_healthy(&hint, &args("node-degraded", true)));
         assert!(is_healthy(&[problem("GUESTS_NOT_SEPARATED", "")], &args("", true)));
+        assert!(is_healthy(
+            &[problem("GUESTS_WAITING", ""), problem("OWNER_UNREACHABLE", "")],
+            &args("", true)
+        ));
         assert!(is_healthy(&[problem("NODES_UNEVEN", "")], &args("", true)));
         let both = [problem("NODE_DEGRADED", ""), problem("NODE_HELD", "")];
         assert!(!is_healthy(&both, &args("", false)));

@@ -47,6 +47,7 @@ pub(super) fn obstacle(
     if let Some(trial) = condition.model_trial.as_ref().filter(|it| it.state() != Trial::Answered) {
         let why = format!("no answer from its model {}: {}", spec.model, trial.message);
         return match trial.state() {
+            Trial::BotFailed => Some(Standing::Failed(trial.message.clone())),
             Trial::KeyRefused | Trial::ModelRefused => Some(Standing::Failed(why)),
             Trial::Unavailable => fails_after(OUTAGE_MAX, why),
             _ => Some(Standing::Waits(why)),

@@ -93,6 +93,13 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ConversationService/TakeOverConversation", OWN, Named),
     ("ConversationService/AnswerConversation", OWN, Named),
     ("ConversationService/HandBackConversation", OWN, Named),
+    ("ConversationService/SayInConversation", OWN, Named),
+    ("ConversationService/GetConversationFile", OWN, Named),
+    ("BotService/PutKnowledge", OWN, Named),
+    ("BotService/ListKnowledge", OWN, Named),
+    ("BotService/DeleteKnowledge", OWN, Named),
+    ("BotService/SearchKnowledge", OWN, Named),
+    ("BotService/TestBot", OWN, Named),
     ("ConversationService/BlockGuest", OWN, Named),
     ("ConversationService/UnblockGuest", OWN, Named),
     ("ConversationService/EraseGuest", OWN, Named),
@@ -168,6 +175,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
 /// Beginnings of the methods that need a right beside the role.
 const FURTHER: &[(&str, Right)] = &[
     ("ConversationService/", Right::Conversations),
+    ("BotService/", Right::Edit),
     ("HostingService/GetBotForm", Right::Edit),
     ("HostingService/EditBot", Right::Edit),
     ("HostingService/UndoBotEdit", Right::Edit),
@@ -175,7 +183,10 @@ const FURTHER: &[(&str, Right)] = &[
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 13] = [
+const OPENING: [&str; 16] = [
+    "PutKnowledge",
+    "DeleteKnowledge",
+    "TestBot",
     "UploadHome",
     "LinkChannel",
     "AdmitPerson",
@@ -196,12 +207,20 @@ const OPENING: [&str; 13] = [
 pub(super) const VISITING: [&str; 2] = ["SendMessage", "TailAgentLogs"];
 
 /// Methods that an open page repeats. Their calls share entries as those of [`VISITING`] do.
-pub(super) const REPEATED: [&str; 4] =
-    ["ListConversations", "GetConversation", "ExportConversations", "AnswerConversation"];
+pub(super) const REPEATED: [&str; 7] = [
+    "GetConversationFile",
+    "SayInConversation",
+    "PutKnowledge",
+    "ListConversations",
+    "GetConversation",
+    "ExportConversations",
+    "AnswerConversation",
+];
 
 /// Beginnings of the names of the methods that change nothing of the cluster. A task names its
 /// submitter itself, and tasks would push all other entries out of the audit.
-const READING: [&str; 8] = ["Upload", "Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
+const READING: [&str; 9] =
+    ["Search", "Upload", "Watch", "Get", "List", "Plan", "Explain", "Submit", "Wait"];
 
 /// The time at which the audit gets the entry of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

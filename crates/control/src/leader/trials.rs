@@ -51,8 +51,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Longest wait for a node, which gives the provider 180 s.
 const NODE_TIMEOUT: Duration = Duration::from_secs(200);
-/// Longest wait for the two turns of a gateway, whose prompt can be long.
-const GATEWAY_TIMEOUT: Duration = Duration::from_secs(900);
+/// Longest wait for the two turns of a gateway, whose prompt can be long, and for its tests.
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(1_500);
 
 /// Most open calls for the bots of one fleet, so that many new bots hit no rate limit.
 const CALLS_PER_FLEET_MAX: usize = 4;
@@ -103,7 +103,8 @@ fn has_tools(agent: &Agent) -> bool {
 struct Settings {
     model: String,
     has_tools: bool,
-    route: ModelRoute,
+    /// The route of the model, and those of the tools.
+    routes: Vec<ModelRoute>,
     secret_versions: Vec<Option<u64>>,
 }
 
@@ -276,11 +277,18 @@ impl Trials<'_> {
         let Some(name) = agent.spec.route() else { return };
         let Some(route) = fleet.models.routes.get(&name) else { return };
         let Some(placement) = &agent.placement else { return };
+        let servers = agent.spec.bot.iter().flat_map(|bot| &bot.tools);
+        let routes =
+            servers.filter_map(|(_, it)| fleet.models.routes.get(&it.route)).chain([route]);
         let settings = || Settings {
             model: agent.spec.model.clone(),
             has_tools: has_tools(agent),
-            route: route.clone(),
-            secret_versions: route.secrets().map(|it| secret_version(state, fleet, it)).collect(),
+            routes: routes.clone().cloned().collect(),
+            secret_versions: routes
+                .clone()
+                .flat_map(ModelRoute::secrets)
+                .map(|it| secret_version(state, fleet, it))
+                .collect(),
         };
         let is_failing = self.meters.are_calls_failing(state, agent);
         let mut records = self.meters.trials.records.lock().expect("no holder panics");

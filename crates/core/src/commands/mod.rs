@@ -31,6 +31,7 @@ pub(crate) mod delete_fleet;
 pub(crate) mod delete_secret;
 pub(crate) mod edit;
 mod edit_bot;
+mod end_telling;
 pub(crate) mod evict_agents;
 pub(crate) mod fence_node;
 pub(crate) mod hold_node;
@@ -107,6 +108,7 @@ pub use delete_agents::DeleteAgents;
 pub use delete_fleet::DeleteFleet;
 pub use delete_secret::DeleteSecret;
 pub use edit_bot::EditBot;
+pub use end_telling::EndTelling;
 pub use evict_agents::{EvictAgents, Eviction};
 pub use fence_node::FenceNode;
 pub use hold_node::{HoldChange, HoldNode};
@@ -283,6 +285,8 @@ pub enum Operation {
     RecordOutage(RecordOutage),
     /// See [`SetHealth`].
     SetHealth(SetHealth),
+    /// See [`EndTelling`].
+    EndTelling(EndTelling),
     /// See [`ClaimFleets`].
     ClaimFleets(ClaimFleets),
     /// See [`SetBans`].
@@ -401,6 +405,7 @@ impl Operation {
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
             Self::SetHealth(op) => op,
+            Self::EndTelling(op) => op,
             Self::ClaimFleets(op) => op,
             Self::SetBans(op) => op,
             Self::NoteWrites(op) => op,

@@ -147,6 +147,7 @@ impl SubmitTasks {
                 delegation: delegation.cloned(),
                 descendants: 0,
                 is_cascading: false,
+                told: None,
                 usage: None,
                 state: TaskState::Waiting,
                 reason: None,
@@ -173,6 +174,9 @@ impl SubmitTasks {
 
 impl Apply for SubmitTasks {
     fn min_rules(&self) -> u32 {
+        if self.terms.tell.is_some() {
+            return crate::rules::RULES_OF_SUPPORT;
+        }
         if self.terms.states_default_failures {
             return crate::rules::RULES_OF_COMPATIBILITY;
         }

@@ -2,11 +2,11 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::SecretName;
+use fleet_types::{RouteName, SecretName};
 
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_BOTS, RULES_OF_GUESTS},
+    rules::{RULES_OF_BOTS, RULES_OF_GUESTS, RULES_OF_SUPPORT},
 };
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
@@ -34,6 +34,40 @@ pub struct Bot {
     pub transcription: String,
     /// Accounts, sorted by the names of their chat services.
     pub channels: Vec<(String, BotChannel)>,
+    /// MCP servers, sorted by their names.
+    pub tools: Vec<(String, BotTools)>,
+    /// True if the bot searches its files.
+    pub knowledge: bool,
+    /// True if the bot can call its owner.
+    pub call_person: bool,
+    /// The first text for each guest; empty for none.
+    pub notice: String,
+    /// The questions of each trial.
+    pub tests: Vec<BotTest>,
+}
+
+/// The tools that a bot may call at one MCP server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BotTools {
+    /// The route to the server.
+    pub route: RouteName,
+    /// Names of the tools, sorted.
+    pub tools: Vec<String>,
+}
+
+/// A question to a bot, with the demands on the answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BotTest {
+    /// The question.
+    pub message: String,
+    /// Texts that the answer must have.
+    pub contains: Vec<String>,
+    /// Texts that the answer must not have.
+    pub lacks: Vec<String>,
+    /// Tools that the bot must call.
+    pub calls: Vec<String>,
+    /// Tools that the bot must not call.
+    pub never_calls: Vec<String>,
 }
 
 /// The people whom a bot answers.
@@ -70,24 +104,34 @@ pub struct BotChannel {
 impl Bot {
     /// Returns the first version of the rules that stores these settings.
     pub fn min_rules(&self) -> u32 {
+        if self.has_node_tools() || !self.notice.is_empty() || !self.tests.is_empty() {
+            return RULES_OF_SUPPORT;
+        }
         let is_older =
             self.time_zone.is_empty() && self.history_tokens == 0 && self.transcription.is_empty();
         if is_older { RULES_OF_BOTS } else { RULES_OF_GUESTS }
+    }
+
+    fn has_node_tools(&self) -> bool {
+        self.knowledge || self.call_person || !self.tools.is_empty()
     }
 
     /// Returns whether the gateway offers tools to the model when somebody writes on a channel.
     pub fn has_tools(&self) -> bool {
         // Runtimes define the abilities, so an unknown one counts as a tool.
         let is_tool = |ability: &String| !matches!(ability.as_str(), "commands" | "models");
-        self.audience == Audience::Me || !self.skills.is_empty() || self.allow.iter().any(is_tool)
+        self.audience == Audience::Me
+            || !self.skills.is_empty()
+            || self.has_node_tools()
+            || self.allow.iter().any(is_tool)
     }
 
     /// Returns the audiences that the owner may choose, because they give nobody more abilities.
     ///
-    /// The audience `me` has all abilities, and a wider audience would get those in `allow`.
+    /// The audience `me` has all abilities, and a wider audience would get `allow` and `tools`.
     pub fn audiences_for_owner(&self) -> &'static [Audience] {
         use Audience::{Everyone, Invited, Me};
-        match (self.audience, self.allow.is_empty()) {
+        match (self.audience, self.allow.is_empty() && self.tools.is_empty()) {
             (Me, true) => &[Me, Invited, Everyone],
             (Me, false) => &[Me],
             (Invited, false) => &[Invited],

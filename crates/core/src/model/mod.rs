@@ -46,7 +46,7 @@ pub use agent::{
 };
 pub use audit::{AuditEntry, AuditNote, fleet_in};
 pub use backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention};
-pub use bot::{Audience, Bot, BotChannel};
+pub use bot::{Audience, Bot, BotChannel, BotTest, BotTools};
 pub use bounds::{AgentDefaults, Bounds, Summed};
 pub use bundle::{Bundle, BundleFile, Shared};
 pub use change::{Change, ChangeState, Cost, FleetDefinition};
@@ -82,7 +82,7 @@ pub use streak::Streak;
 pub use tally::{Tally, UsageLine};
 pub use task::{
     Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState, TaskTerms,
-    TaskText, TextKey,
+    TaskText, Tell, TextKey, Told,
 };
 pub use tenancy::{Claim, PurgeStage, Suspension, Tenancy};
 pub use token::JoinToken;

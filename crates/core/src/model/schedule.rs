@@ -2,14 +2,14 @@
 //!
 //! The leader computes the times, because builds with other data about time zones would disagree.
 
-use alloc::{format, string::String, vec::Vec};
+use alloc::{boxed::Box, format, string::String, vec::Vec};
 
 use fleet_types::{
     FleetName, Group, Revision, ScheduleName, TaskId, Timestamp, limits::TASK_SECONDS_MAX,
 };
 
-use super::TaskTerms;
-use crate::rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_TASKS};
+use super::{TaskTerms, Tell};
+use crate::rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_SUPPORT, RULES_OF_TASKS};
 
 /// Identifies a schedule.
 pub type ScheduleKey = (FleetName, ScheduleName);
@@ -35,11 +35,16 @@ pub struct ScheduleTerms {
     pub failures_max: Option<u32>,
     /// Longest time for one attempt, in milliseconds; none for the default of tasks.
     pub attempt_ms: Option<u64>,
+    /// The place for the result of each task.
+    pub tell: Option<Box<Tell>>,
 }
 
 impl ScheduleTerms {
     /// Returns the first version of the apply rules that stores these terms.
     pub fn min_rules(&self) -> u32 {
+        if self.tell.is_some() {
+            return RULES_OF_SUPPORT;
+        }
         let has_limits: bool = self.failures_max.is_some() || self.attempt_ms.is_some();
         if has_limits { RULES_OF_SCHEDULE_LIMITS } else { RULES_OF_TASKS }
     }
@@ -54,6 +59,7 @@ impl ScheduleTerms {
         let lifetime_ms: u64 = needed_ms.clamp(usual.lifetime_ms, TASK_SECONDS_MAX * 1_000);
         TaskTerms {
             session: self.session.clone(),
+            tell: self.tell.clone(),
             failures_max,
             states_default_failures: self.failures_max == Some(TaskTerms::DEFAULT_FAILURES),
             attempt_ms,

@@ -4,8 +4,8 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use core::cmp::Reverse;
 
 use fleet_types::{
-    AgentId, Epoch, FleetName, Generation, Group, NodeId, Revision, TaskId, Timestamp,
-    limits::TASKS_REMEMBERED_MS,
+    AgentId, AgentName, Epoch, FleetName, Generation, Group, NodeId, NotifierName, Revision,
+    TaskId, Timestamp, limits::TASKS_REMEMBERED_MS,
 };
 
 use super::TokenCounts;
@@ -78,6 +78,31 @@ pub struct TaskArchive {
     pub digest: [u8; 32],
 }
 
+/// The place to which the leader sends the result of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tell {
+    /// A conversation of a bot in the task's fleet.
+    Conversation {
+        /// The bot; none for the task's agent.
+        bot: Option<AgentName>,
+        /// Id of the conversation.
+        id: String,
+    },
+    /// A notifier.
+    Notifier(NotifierName),
+}
+
+/// The end of a result's way to that place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Told {
+    /// The place has the result.
+    Sent,
+    /// The task had nothing to say.
+    Nothing,
+    /// The leader has given up, with this cause.
+    Failed(String),
+}
+
 /// The terms of a task, as its submitter stated them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskTerms {
@@ -115,6 +140,8 @@ pub struct TaskTerms {
     pub group: Option<Box<Group>>,
     /// Tasks with a higher priority begin first.
     pub priority: i32,
+    /// The place for the result.
+    pub tell: Option<Box<Tell>>,
 }
 
 impl TaskTerms {
@@ -143,6 +170,7 @@ impl TaskTerms {
             fingerprint: 0,
             group: None,
             priority: 0,
+            tell: None,
             title: Box::default(),
             question: None,
             session: String::new(),
@@ -270,12 +298,19 @@ pub struct Task {
     pub ended: Timestamp,
     /// Tokens and cost of the attempts that have ended; none if unknown.
     pub usage: Option<Box<TokenCounts>>,
+    /// Set once the leader has dealt with [`TaskTerms::tell`].
+    pub told: Option<Box<Told>>,
 }
 
 impl Task {
     /// Returns whether the task waits or runs.
     pub fn is_open(&self) -> bool {
         matches!(self.state, TaskState::Waiting | TaskState::Running)
+    }
+
+    /// Returns whether the leader must still pass the result on.
+    pub fn is_untold(&self) -> bool {
+        self.state == TaskState::Succeeded && self.terms.tell.is_some() && self.told.is_none()
     }
 
     /// Returns the time at which the result of a succeeded task expires.

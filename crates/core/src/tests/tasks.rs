@@ -64,6 +64,7 @@ pub(super) fn set_schedule(agent: &AgentId) -> Operation {
         sealed: vec![3],
         session: String::new(),
         allows_overlap: false,
+        tell: None,
         catch_up_ms: 60_000,
         failures_max: None,
         attempt_ms: None,

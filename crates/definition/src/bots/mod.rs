@@ -10,12 +10,14 @@
 //! bot has such settings nevertheless, as after an undo, it runs without them. Persona and apology
 //! pass through no template and never enter the configuration.
 //!
+//! `skills.rs` makes skills readable for the gateways.
 //! `services.rs` checks ids and servers. `sharing.rs` judges agents without these settings.
 
 mod conflicts;
 mod services;
 mod settings;
 mod sharing;
+pub mod skills;
 mod table;
 
 use std::collections::BTreeMap;
@@ -79,8 +81,15 @@ impl Runtimes {
             let why = format!("runtime {runtime} cannot erase conversations: remove the key");
             return Err(Mistake::new("forget_after_s", why));
         }
-        BotSettings::new(definition, table, bot, home)
-            .map_err(|why| Mistake::new("", format!("the definition of runtime {runtime}: {why}")))
+        let settings = BotSettings::new(definition, table, bot, home).map_err(|why| {
+            Mistake::new("", format!("the definition of runtime {runtime}: {why}"))
+        })?;
+        if settings.needs_support() && table.support.is_none() {
+            let why =
+                format!("runtime {runtime} has no tools, knowledge, call_person, notice or tests");
+            return Err(Mistake::new("", why));
+        }
+        Ok(settings)
     }
 
     /// Returns what a runtime makes of a bot, for checks.
@@ -141,6 +150,17 @@ impl NodeContext {
         if settings.bot.forget_after_s > 0 && history.is_some_and(|it| !it.is_installed(&node)) {
             let why = format!(
                 "{runtime} {} on node {} would ignore `forget_after`: install {runtime} there again",
+                installed.version, self.node_name
+            );
+            return Err(Refusal::new(Fault::Node, why));
+        }
+        let support = settings.table.support.iter().flat_map(|it| node.fill(it));
+        if settings.needs_support()
+            && !support.into_iter().any(|it| std::path::Path::new(&it).exists())
+        {
+            let why = format!(
+                "{runtime} {} on node {} would ignore the bot's tools, notice and tests: install \
+                 {runtime} there again",
                 installed.version, self.node_name
             );
             return Err(Refusal::new(Fault::Node, why));

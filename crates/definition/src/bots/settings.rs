@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     conflicts::is_same,
+    skills,
     table::{BotTable, Case},
 };
 use crate::{
@@ -121,8 +122,11 @@ fn add_defaults(config: &mut Value, defaults: &Value) {
 
 impl Values {
     pub(super) fn add(&mut self, case: &Case, bot: &Bot, home: &str) -> Result<(), String> {
-        let mut variables =
-            Variables::default().with("home", home).with("time_zone", &bot.time_zone);
+        let mut variables = Variables::default()
+            .with("home", home)
+            .with("time_zone", &bot.time_zone)
+            .with("entry_url", "${FLEET_URL}")
+            .with("entry_key", "${FLEET_KEY}");
         let mut me: &[String] = &[];
         if let Some((name, channel)) =
             case.channel.as_ref().and_then(|it| bot.channels.get_key_value(it))
@@ -152,10 +156,17 @@ fn for_tuning(bot: &Bot) -> String {
     if bot.forget_after_s > 0 {
         all["forget_after_s"] = bot.forget_after_s.into();
     }
-    for (key, text) in [("time_zone", &bot.time_zone), ("transcription", &bot.transcription)] {
+    for (key, text) in [
+        ("time_zone", &bot.time_zone),
+        ("transcription", &bot.transcription),
+        ("notice", &bot.notice),
+    ] {
         if !text.is_empty() {
             all[key] = text.as_str().into();
         }
+    }
+    if bot.node_tools().next().is_some() {
+        all["tools"] = bot.node_tools().collect();
     }
     all.to_string()
 }
@@ -178,9 +189,16 @@ impl<'a> BotSettings<'a> {
         Ok(Self { definition, table, bot, cases, values })
     }
 
+    /// Returns whether the bot has a key that the installations of release 0.5.0 would ignore.
+    pub(super) fn needs_support(&self) -> bool {
+        let bot = self.bot;
+        bot.node_tools().next().is_some() || !bot.notice.is_empty() || !bot.tests.is_empty()
+    }
+
     /// Returns the tuning and the name of its part without which the bot must not run.
     pub(super) fn guard(&self) -> Option<(&Tuning, &str)> {
-        let is_needed = self.bot.has_guests() || self.bot.forget_after_s > 0;
+        let is_needed =
+            self.bot.has_guests() || self.bot.forget_after_s > 0 || self.needs_support();
         let part = self.table.tuning.as_deref().filter(|_| is_needed);
         self.definition.tuning.as_ref().zip(part)
     }
@@ -225,7 +243,10 @@ impl<'a> BotSettings<'a> {
         };
         let mut all: Vec<File> = self.cases.iter().flat_map(|it| &it.files).map(file).collect();
         all.extend(stated.into_values().filter(|it| self.check_file(&it.path).is_ok()));
-        for skill in skills.into_values() {
+        for mut skill in skills.into_values() {
+            if let Some(text) = skills::for_model(self.bot, &skill.path, &skill.content) {
+                skill.content = text.into();
+            }
             all.push(File { path: format!("{}/{}", self.table.skills, skill.path), ..skill });
         }
         if !self.bot.persona.is_empty() {

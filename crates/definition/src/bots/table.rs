@@ -24,6 +24,8 @@ pub struct BotTable {
     pub variable: String,
     /// Part of the tuning without which a bot with guests does not start.
     pub(super) tuning: Option<String>,
+    /// File that an installation has if it carries out tools, knowledge, notices and tests.
+    pub(super) support: Option<String>,
     /// Abilities that an owner can open to guests.
     #[serde(default)]
     allow: Vec<String>,
@@ -78,6 +80,9 @@ impl Case {
         let has = |key: &str| match key {
             "persona" => !bot.persona.is_empty(),
             "skills" => bot.skills.is_some(),
+            "tools" => !bot.tools.is_empty(),
+            "knowledge" => bot.knowledge,
+            "call_person" => bot.call_person,
             "time_zone" => !bot.time_zone.is_empty(),
             "transcription" => !bot.transcription.is_empty(),
             _ => channel.is_some_and(|it| it.stated().any(|(stated, _)| stated == key)),
@@ -157,7 +162,15 @@ impl BotTable {
         let keys = case.channel.iter().flat_map(|name| self.channels[name].all());
         check_known(
             case.has.iter().chain(&case.lacks),
-            keys.chain(["persona", "skills", "time_zone", "transcription"]),
+            keys.chain([
+                "persona",
+                "skills",
+                "time_zone",
+                "transcription",
+                "tools",
+                "knowledge",
+                "call_person",
+            ]),
         )?;
         case.files.keys().try_for_each(|path| check_path(path))?;
         let channel = BotChannel {

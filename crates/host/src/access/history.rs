@@ -1,5 +1,7 @@
 //! Asks a runtime about its stored conversations, through the command in its table `history`.
 //!
+//! Requests about a bot's knowledge go to `fleet-knowledge` in the same way.
+//!
 //! The command has the agent's user and confinement, because the agent controls the store. The
 //! daemon parses only the command's reply, and logs no part of a request or a reply.
 
@@ -7,7 +9,7 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use fleet_definition::{
     channels::one_line,
-    history::{Failure, Reply, Request},
+    history::{Failure, History, Reply, Request},
     masking::without_secrets,
 };
 use fleet_home::HomeLabel;
@@ -32,12 +34,16 @@ const REPLY_BYTES_MAX: usize = 3 << 20;
 
 static CALLS: OpenCalls = OpenCalls::new(16, "calls about conversations");
 
+/// Each guest of a bot may search at the same moment.
+static SEARCHES: OpenCalls = OpenCalls::new(256, "calls about knowledge");
+
 /// One request to one agent.
 #[derive(Clone)]
 struct Call {
     host: Host,
     id: AgentId,
     assignment: Arc<Assignment>,
+    is_about_knowledge: bool,
 }
 
 impl Call {
@@ -51,6 +57,13 @@ impl Call {
 
     fn failed(&self, why: &str) -> Status {
         let node = &self.host.node().node_name;
+        if self.is_about_knowledge {
+            let why = format!(
+                "cannot use its knowledge on {node}: the reader {why}; try again, or save a large \
+                 file in parts or in another format"
+            );
+            return refused(Code::FailedPrecondition, "AGENT_REFUSED", &self.id, &why);
+        }
         let why = format!(
             "gives no answer about its conversations on {node}: the runtime's command {why}; try \
              again, or install the runtime there again"
@@ -74,6 +87,11 @@ impl Call {
                 let why = "no earlier page has this token: begin without a token";
                 invalid_field("PAGE_TOKEN_INVALID", "page_token", "", why)
             }
+            Failure::Unreadable => invalid_field("KNOWLEDGE_INVALID", "file", "", words),
+            Failure::UploadLost => {
+                let why = "lacks the earlier parts of this file: send the file again";
+                refused(Code::FailedPrecondition, "UPLOAD_LOST", id, why)
+            }
             Failure::Unsupported => self.unsupported(&format!("cannot do that: {words}")),
             Failure::NotNow => {
                 let why = format!("takes no request for now: {words}");
@@ -85,13 +103,33 @@ impl Call {
         }
     }
 
+    fn knowledge_command(&self) -> Result<History, Status> {
+        let Self { host, id, assignment, .. } = self;
+        if !host.bot_of(id).is_some_and(|bot| bot.knowledge) {
+            return Err(
+                self.unsupported("searches no files: add `knowledge: true` to its key `bot`")
+            );
+        }
+        let variables = host.node().variables(id, assignment, home(id).as_ref(), None);
+        let command = History::of_knowledge(&variables);
+        if command.is_installed(&variables) {
+            return Ok(command);
+        }
+        let node = &host.node().node_name;
+        Err(self.unsupported(&format!(
+            "needs the program {} on {node}: install it",
+            command.command[0]
+        )))
+    }
+
     /// Returns the command of the version that has written the agent's store. This blocks.
     fn launch_spec(&self) -> Result<LaunchSpec, Status> {
-        let Self { host, id, assignment } = self;
+        let Self { host, id, assignment, .. } = self;
         let node = host.node();
         let definition = node.definition(assignment).map_err(|it| self.away(it.why))?;
         let runtime = &definition.name;
-        let Some(history) = &definition.history else {
+        let of_knowledge = self.is_about_knowledge.then(|| self.knowledge_command()).transpose()?;
+        let Some(history) = of_knowledge.as_ref().or(definition.history.as_ref()) else {
             let why = format!("has the runtime {runtime}, which shows no conversations");
             return Err(self.unsupported(&why));
         };
@@ -154,6 +192,11 @@ impl Call {
         }
         match command.wait().await.map_err(|error| self.away(error))? {
             0 => Ok(reply),
+            super::command::KILLED
+                if self.is_about_knowledge && class.guard.current().is_some() =>
+            {
+                Err(self.failed("has run out of memory"))
+            }
             super::command::KILLED => Err(self.away("it has ended or lacks memory; try again")),
             code => Err(self.failed(&format!("ended with code {code}"))),
         }
@@ -177,7 +220,7 @@ impl Call {
 
     /// Refuses a HOME that an earlier generation has left here, which could show erased words.
     fn check_home(&self) -> Result<(), Status> {
-        let Self { host, id, assignment } = self;
+        let Self { host, id, assignment, .. } = self;
         let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
         if host.homes().is_replacing(id) || assignment.is_moving {
             Err(self.away("its HOME is being replaced or moved; try again in a moment"))
@@ -219,6 +262,17 @@ impl Call {
         Ok(reply)
     }
 
+    /// Runs outside the agent's group, so that a large file cannot cost the bot its memory.
+    async fn change_knowledge(&self, spec: LaunchSpec, request: &Request) -> Result<Reply, Status> {
+        let _awake = self.host.reach(&self.id).await?;
+        let reply = timeout(CHANGE_TIMEOUT, self.read(spec, request)).await;
+        let reply = reply.map_err(|_| self.timed_out(CHANGE_TIMEOUT))??;
+        if !reply.files.is_empty() || matches!(request, Request::DeleteKnowledge { .. }) {
+            self.await_copy().await?;
+        }
+        Ok(reply)
+    }
+
     /// Fails unless the loss of this node would keep the change, or the agent has no copy at all.
     async fn await_copy(&self) -> Result<(), Status> {
         let outcome = CopyBarrier::new(&self.host, &self.id, &self.assignment).pass().await;
@@ -243,11 +297,15 @@ impl Host {
     /// If the agent is not here, its runtime has no table `history`, or the command fails.
     pub async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status> {
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
-        let _permit = CALLS.permit(id)?;
-        let call = Call { host: self.clone(), id: id.clone(), assignment };
+        let is_about_knowledge = request.is_about_knowledge();
+        let _permit = if is_about_knowledge { &SEARCHES } else { &CALLS }.permit(id)?;
+        let call = Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge };
         let planning = call.clone();
         let spec = spawn_blocking(move || planning.launch_spec()).await;
         let spec = spec.map_err(|error| call.away(error))??;
+        if is_about_knowledge && !request.only_reads() {
+            return Box::pin(call.change_knowledge(spec, request)).await;
+        }
         if !request.only_reads() {
             return Box::pin(call.change(spec, request)).await;
         }

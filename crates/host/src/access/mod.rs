@@ -17,6 +17,7 @@
 mod acknowledgement;
 mod attachments;
 pub(crate) mod attempts;
+mod bots;
 mod command;
 mod connect;
 pub(crate) mod conversation;

@@ -37,7 +37,7 @@ use tokio::time::Instant;
 
 use crate::agent::{
     Pending, Task,
-    exchange::{LoggedIn, Unanswered, as_text},
+    bot_tests::{self, TEST_SESSION},
     probe,
     served::{Served, settings_of},
 };
@@ -50,12 +50,6 @@ const FRESH_FAILURE: Duration = Duration::from_secs(60);
 const FIRST_LOGIN_MAX: Duration = Duration::from_secs(20);
 /// Longest time in which an agent must answer the test message.
 const TEST_MAX: Duration = Duration::from_secs(180);
-/// Pause before the test message is sent again to an agent that has not taken it.
-const TEST_PAUSE: Duration = Duration::from_secs(2);
-/// Name of the conversation with the test messages, which customers do not see.
-const TEST_SESSION: &str = "fleet-cluster-test";
-/// Longest work of an agent on a test message, in seconds.
-const TEST_SECONDS_MAX: u64 = 3_600;
 
 /// State of an agent's channels and of its trial.
 #[derive(Default)]
@@ -194,24 +188,13 @@ async fn send_test(
     conversation: &Conversation,
     variables: Variables,
 ) -> Result<(), String> {
-    let Some(exchange) = &conversation.message else { return Ok(()) };
+    if conversation.message.is_none() {
+        return Ok(());
+    }
     let variables = variables.with("text", &test.message).with("to", &test.to);
-    let variables = variables.with_session(TEST_SESSION).with_json("log", false.into());
-    let variables = variables.with_number("seconds_max", TEST_SECONDS_MAX);
-    let reply = loop {
-        let variables = variables.clone().with("request", format!("{:x}", rand::random::<u128>()));
-        if let Ok(logged_in) = LoggedIn::new(conversation, exchange, &variables).await {
-            match logged_in.run(|_| async {}).await {
-                Ok(texts) => break texts.iter().map(as_text).collect::<Vec<_>>().join(" "),
-                Err(Unanswered::NotNow(_)) => {}
-                Err(Unanswered::Lost(why) | Unanswered::Refused(why)) => {
-                    let why = shortened(&why);
-                    return Err(format!("it does not answer the test message: {why}"));
-                }
-            }
-        }
-        tokio::time::sleep(TEST_PAUSE).await;
-    };
+    let reply = bot_tests::ask(conversation, variables.with_session(TEST_SESSION)).await;
+    let reply =
+        reply.map_err(|why| format!("it does not answer the test message: {}", shortened(&why)))?;
     if reply.trim().is_empty() {
         return Err("its reply to the test message is empty".into());
     }
@@ -517,11 +500,14 @@ impl Task {
             if let Some((table, plan)) = definition.channels.as_ref().filter(has_checks).zip(plan) {
                 await_channels(table, &served, &assignment, &plan.probe, &logged).await?;
             }
+            let variables = node.context.variables(&id, &assignment, Path::new(&home(&id)), None);
+            let results = Box::pin(bot_tests::run(&assignment, definition, &variables)).await;
+            bot_tests::verdict(&results)?;
             let test = test_of(&config).filter(|_| !assignment.skips_test);
             let Some((test, conversation)) = test.zip(definition.conversation.as_ref()) else {
                 return Ok(());
             };
-            let variables = node.context.variables(&id, &assignment, Path::new(&home(&id)), None);
+
             let tested = tokio::time::timeout(TEST_MAX, send_test(&test, conversation, variables));
             let late =
                 format!("it does not answer the test message within {} s", TEST_MAX.as_secs());

@@ -26,6 +26,7 @@
 //! `context.rs` holds what the tasks share. This folder may import `node`, `lease` and
 //! `assignments`, but not `host`.
 
+pub mod bot_tests;
 pub(crate) mod context;
 mod customers;
 mod edits;

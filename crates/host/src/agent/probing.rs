@@ -128,6 +128,7 @@ impl Task {
         pause_ms: u64,
         is_rare: bool,
     ) -> Pin<Box<dyn Future<Output = Probed> + Send>> {
+        let reads_channels = self.plan.as_ref().is_some_and(|it| std::ptr::eq(&it.probe, probe));
         let (probe, block) = (probe.clone(), block(&self.assignment));
         let may_rest = self.plan.as_ref().is_some_and(|plan| plan.idle != IdleMode::Stay);
         let is_excused = may_rest
@@ -138,7 +139,15 @@ impl Task {
             self.child.as_ref().filter(|_| probe.kind == ProbeKind::None).map(Child::pid);
         let (rest, assignment) = (self.idling.rest.clone(), self.assignment.clone());
         Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            let news = async {
+                // This pause limits the probes that an agent can ask for.
+                tokio::time::sleep(CHANNEL_POLL).await;
+                rest.news.notified().await;
+            };
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_millis(pause_ms)) => {}
+                () = news, if reads_channels => {}
+            }
             // A probe would only add to the work of an agent that waits for its turn.
             rest.until(|state| state != RestState::Held).await;
             if is_rare {

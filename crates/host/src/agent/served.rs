@@ -42,7 +42,14 @@ pub(super) fn settings_of(assignment: &Assignment) -> String {
     let secrets = assignment.secrets.as_ref().map(|it| &it.versions);
     let all = json!([overlay(assignment), program, secrets, assignment.file_sets]);
     let persona = spec.and_then(|it| it.bot.as_ref()).map(|bot| bot.persona.as_bytes());
-    digest([all.to_string().as_bytes()].into_iter().chain(persona))
+    let tests = spec.and_then(|it| it.bot.as_ref()).into_iter().flat_map(|bot| &bot.tests);
+    let tests = Vec::from_iter(tests.map(prost::Message::encode_to_vec));
+    digest(
+        [all.to_string().as_bytes()]
+            .into_iter()
+            .chain(persona)
+            .chain(tests.iter().map(Vec::as_slice)),
+    )
 }
 
 impl Served {

@@ -61,6 +61,8 @@ pub(crate) struct Rest {
     /// The group to which the kernel charges the agent's memory; none without the controller.
     pub(crate) memory: Option<MemoryGroup>,
     pub(crate) pages: Arc<ReadAhead>,
+    /// Ends the pause before the agent's next probe.
+    pub(crate) news: tokio::sync::Notify,
     freezer: Freezer,
     meter: Mutex<LoadMeter>,
     state: watch::Receiver<State>,
@@ -80,6 +82,12 @@ pub(crate) struct Process {
 
 /// A call that needs an agent awake, until this value is dropped.
 pub(crate) struct Visit(Arc<Rest>);
+
+impl Visit {
+    pub(crate) fn announce_news(&self) {
+        self.0.news.notify_one();
+    }
+}
 
 /// Returns how long the main thread of a process could have run but had no processor.
 pub(crate) fn waited_for_processor(pid: u32) -> Option<Duration> {
@@ -230,6 +238,7 @@ impl Rests {
             freezer,
             state: sender.subscribe(),
             process: Mutex::default(),
+            news: tokio::sync::Notify::new(),
             rests: self.clone(),
         });
         self.driven().agents.insert(key, (sender, rest.pages.clone()));

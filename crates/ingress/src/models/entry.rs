@@ -41,6 +41,7 @@ use super::{
     request::Facts,
     shutdowns::Shutdowns,
     target::Target,
+    tools::{self, Catalogs},
     upstream::Upstream,
 };
 use crate::backend::{Backend, BookUsage};
@@ -65,7 +66,8 @@ pub struct Entry {
     pub(super) problem: Mutex<String>,
     /// Routes whose providers fail.
     pub(super) failures: Arc<Failures>,
-    pub(super) upstream: Upstream,
+    pub(super) upstream: Arc<Upstream>,
+    pub(super) catalogs: Catalogs,
     pub(super) budgets: Arc<Budgets>,
     pub(super) gateway_trials: GatewayTrials,
     pub(super) shutdowns: Shutdowns,
@@ -129,7 +131,7 @@ fn unavailable(why: String) -> Refusal {
 }
 
 /// Returns the routes of an agent's fleet, if the leader has sent them for this agent.
-fn routes_of<'a>(all: &'a SetRoutesRequest, agent: &AgentId) -> Option<&'a FleetRoutes> {
+pub(super) fn routes_of<'a>(all: &'a SetRoutesRequest, agent: &AgentId) -> Option<&'a FleetRoutes> {
     all.fleets.get(agent.fleet.as_str()).filter(|it| it.agents.contains_key(agent.agent.as_str()))
 }
 
@@ -181,7 +183,8 @@ impl Entry {
             routes,
             counters,
             problem: Mutex::default(),
-            upstream: Upstream::new(backend),
+            upstream: Arc::new(Upstream::new(backend)),
+            catalogs: Catalogs::default(),
             open_calls: Arc::default(),
         }
     }
@@ -229,7 +232,7 @@ impl Entry {
     }
 
     /// Returns the leader's latest routes. Waits a while if they lack a route, which may be new.
-    async fn routes_with(
+    pub(super) async fn routes_with(
         &self,
         agent: &AgentId,
         route: &str,
@@ -256,6 +259,10 @@ impl Entry {
         let agent = &open.agent;
         if head.uri.path() == guest_share::PATH {
             return Ok(guest_share::answer(&self.budgets, agent, &head.uri));
+        }
+        if head.uri.path() == tools::PATH {
+            let request = self.buffers.read(&agent.fleet, body).await?;
+            return Box::pin(self.answer_tools(agent, head, &request)).await;
         }
         let parts = head.uri.path().strip_prefix("/models/").and_then(|rest| rest.split_once('/'));
         let (name, path) =

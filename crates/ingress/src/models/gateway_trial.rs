@@ -69,6 +69,17 @@ impl GatewayTrials {
         if !is_known && let Err(failure) = converse(backend, &bot, &trial.apology).await {
             return failure;
         }
+        // The trial of a change runs the tests of all later definitions.
+        if !is_known
+            && trial.definition == 0
+            && let Err(error) = backend.pass_tests(&bot).await
+        {
+            let state =
+                if error.code() == Code::Aborted { State::BotFailed } else { State::Pending };
+            let message =
+                format!("{}; `fleet-cluster agent test {bot}` shows the answers", error.message());
+            return ModelTrial { state: state.into(), message };
+        }
         let mut passed = passed();
         if passed.len() >= REMEMBERED_MAX {
             passed.pop_first();

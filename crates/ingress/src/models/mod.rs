@@ -16,6 +16,7 @@
 //! - `counters.rs` sums the counts up until the leader has them.
 //! - `guest_share.rs` says whether a guest of a bot has used too much.
 //! - `plain.rs` serves the routes to other APIs, below `/routes/`.
+//! - `tools/` carries out the tools of bots, at `/bot/mcp`.
 //! - `service.rs` receives the routes from the leader.
 //! - `trial.rs` tries a key and a model with a short call of its own.
 //! - `gateway_trial.rs` then lets a bot take two turns.
@@ -48,6 +49,7 @@ mod scanner;
 mod service;
 mod shutdowns;
 mod target;
+mod tools;
 mod trial;
 mod upstream;
 

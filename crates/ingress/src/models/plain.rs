@@ -28,6 +28,7 @@ use super::{
     formats,
     mask::Masks,
     target::Target,
+    tools::CALLER_HEADERS,
 };
 
 /// Beginning of the paths of plain routes.
@@ -81,9 +82,18 @@ pub(super) fn admit(target: &Target<'_>, head: &Parts, path: &str) -> Result<Req
     let base = target.base();
     let base = if path.is_empty() { &base } else { base.trim_end_matches('/') };
     let query = formats::query_with(&head.uri, &route.query, |_, _| true);
-    target
+    let mut request = target
         .request_to(head, &format!("{base}{path}{query}"))
-        .map_err(|why| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "route_unavailable", why))
+        .map_err(|why| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "route_unavailable", why))?;
+    // A server must be able to trust these headers, so only the node sets them.
+    let forged = request
+        .headers()
+        .keys()
+        .filter(|it| CALLER_HEADERS.contains(&it.as_str().replace('_', "-").as_str()));
+    for name in Vec::from_iter(forged.cloned()) {
+        request.headers_mut().remove(name);
+    }
+    Ok(request)
 }
 
 /// Leads redirects and links that stay below the route's address back through the route.
@@ -119,7 +129,7 @@ fn localise_links(headers: &mut HeaderMap, target: &Target<'_>, of_agent: &Parts
 ///
 /// A refusal may quote a part of a key. Such parts are searched in large blocks, because a part
 /// that spans two blocks may stay.
-fn masked(body: Incoming, masks: Masks, is_refusal: bool) -> Body {
+pub(super) fn masked(body: Incoming, masks: Masks, is_refusal: bool) -> Body {
     let frames = stream::try_unfold(Some((body, masks)), move |rest| async move {
         let Some((mut body, mut masks)) = rest else { return Ok::<_, Error>(None) };
         let mut block = Vec::new();

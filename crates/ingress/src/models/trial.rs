@@ -213,6 +213,9 @@ impl Entry {
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
         if let Some(trial) = gateway {
+            if let Err(message) = self.try_tools(&fleet, payer.as_ref()?).await {
+                return Some(ModelTrial { state: State::BotFailed.into(), message });
+            }
             let route = target.subject.fingerprint;
             return Some(self.gateway_trials.run(&*self.backend, payer?, trial, route).await);
         }
@@ -261,7 +264,7 @@ impl Entry {
 
 /// Lets a model at the `url` of a route answer a short chat, without any cluster. An empty `key`
 /// stands for none.
-pub async fn try_model(route: &ModelRoute, key: &str, model: &str) -> ModelTrial {
+pub async fn try_model(route: &ModelRoute, key: &str, model: &str, has_tools: bool) -> ModelTrial {
     let secret = if key.is_empty() { "" } else { STANDALONE }.into();
     let fleet = FleetRoutes {
         routes: [(STANDALONE.into(), ModelRoute { secret, ..route.clone() })].into(),
@@ -270,6 +273,6 @@ pub async fn try_model(route: &ModelRoute, key: &str, model: &str) -> ModelTrial
     };
     let mut target = Target::called(&fleet, &nobody(), STANDALONE).expect("the only route");
     target.subject.model = model.into();
-    let trial = Trial { target, upstream: None, has_tools: false };
+    let trial = Trial { target, upstream: None, has_tools };
     trial.verdict(Box::pin(trial.chat()).await.err().as_ref())
 }

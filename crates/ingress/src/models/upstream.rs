@@ -183,7 +183,8 @@ impl Upstream {
         }
         request
             .headers_mut()
-            .insert(http::header::HOST, http::HeaderValue::from_static("localhost"));
+            .entry(http::header::HOST)
+            .or_insert(http::HeaderValue::from_static("localhost"));
         match request.extensions().get::<LastTarget>() {
             Some(_) => self.to_awaited_agents.request(request).await,
             None => self.to_agents.request(request).await,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use anyhow::{Result, anyhow, bail, ensure};
 use fleet_proto::{
     convert::{bots::audience, files::reference, hosting::OwnerKey},
-    v1::{Bot, BotChannel},
+    v1::{Bot, BotChannel, BotTest, BotTools},
 };
 use fleet_text::{Content, Document, Entry, Fault, Node, Text, TextError};
 use fleet_types::limits::PERSONA_BYTES_MAX;
@@ -46,6 +46,16 @@ pub(crate) struct BotEntry {
     transcription: String,
     #[serde(skip_serializing_if = "is_default")]
     channels: BTreeMap<String, ChannelEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    tools: BTreeMap<String, ToolsEntry>,
+    #[serde(skip_serializing_if = "is_default")]
+    knowledge: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    call_person: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    notice: String,
+    #[serde(skip_serializing_if = "is_default")]
+    tests: Vec<TestEntry>,
     /// Keys whose values in the manifest apply only to a new bot.
     #[serde(deserialize_with = "owner_keys", skip_serializing)]
     leave_to_owner: Vec<OwnerKey>,
@@ -82,6 +92,28 @@ struct ChannelEntry {
     me: Vec<String>,
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     invited: Vec<String>,
+}
+
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, default)]
+struct ToolsEntry {
+    route: String,
+    #[serde(rename = "use", deserialize_with = "words")]
+    tools: Vec<String>,
+}
+
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, default)]
+struct TestEntry {
+    message: String,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    contains: Vec<String>,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    lacks: Vec<String>,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    calls: Vec<String>,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    never_calls: Vec<String>,
 }
 
 /// Returns the entries at a path of keys, in which `*` stands for any key.
@@ -224,6 +256,14 @@ impl BotEntry {
             let ChannelEntry { token, app_token, password, account, server, me, invited } = entry;
             (name, BotChannel { token, app_token, password, account, server, me, invited })
         };
+        let server = |(name, ToolsEntry { route, tools })| (name, BotTools { route, tools });
+        let test = |TestEntry { message, contains, lacks, calls, never_calls }| BotTest {
+            message,
+            contains,
+            lacks,
+            calls,
+            never_calls,
+        };
         Ok(Bot {
             persona: if let Some(TextOr::Text(text)) = persona { text } else { String::new() },
             skills: if let Some(TextOr::Text(digest)) = skills { reference(&digest) } else { None },
@@ -235,6 +275,11 @@ impl BotEntry {
             time_zone: self.time_zone.clone(),
             history_tokens: self.history_tokens,
             transcription: self.transcription.clone(),
+            tools: self.tools.clone().into_iter().map(server).collect(),
+            knowledge: self.knowledge,
+            call_person: self.call_person,
+            notice: self.notice.clone(),
+            tests: self.tests.iter().cloned().map(test).collect(),
             channels: channels.into_iter().map(channel).collect(),
         })
     }
@@ -250,6 +295,14 @@ impl From<Bot> for BotEntry {
             let BotChannel { token, app_token, password, account, server, me, invited } = channel;
             (name, ChannelEntry { token, app_token, password, account, server, me, invited })
         };
+        let server = |(name, BotTools { route, tools })| (name, ToolsEntry { route, tools });
+        let test = |BotTest { message, contains, lacks, calls, never_calls }| TestEntry {
+            message,
+            contains,
+            lacks,
+            calls,
+            never_calls,
+        };
         Self {
             audience: Some(bot.audience_name().into()),
             persona: stated(bot.persona).map(persona),
@@ -262,6 +315,11 @@ impl From<Bot> for BotEntry {
             time_zone: bot.time_zone,
             history_tokens: bot.history_tokens,
             transcription: bot.transcription,
+            tools: bot.tools.into_iter().map(server).collect(),
+            knowledge: bot.knowledge,
+            call_person: bot.call_person,
+            notice: bot.notice,
+            tests: bot.tests.into_iter().map(test).collect(),
             channels: bot.channels.into_iter().map(channel).collect(),
         }
     }

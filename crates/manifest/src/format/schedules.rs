@@ -1,6 +1,6 @@
 //! The key `schedules` of fleets.
 
-use fleet_proto::v1::Schedule;
+use fleet_proto::v1::{Schedule, Tell};
 use fleet_text::{amount, words::duration};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -29,6 +29,8 @@ pub struct ScheduleEntry {
     pub(crate) session: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) allow_overlap: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) tell: Option<TellEntry>,
     #[serde(default, deserialize_with = "stated_seconds", serialize_with = "written_seconds")]
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) catch_up: Option<u64>,
@@ -43,6 +45,23 @@ pub struct ScheduleEntry {
     /// Line of the schedule in the file.
     #[serde(skip)]
     pub(crate) line: Option<usize>,
+}
+
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct TellEntry {
+    #[serde(skip_serializing_if = "is_default")]
+    conversation: String,
+    #[serde(skip_serializing_if = "is_default")]
+    bot: String,
+    #[serde(skip_serializing_if = "is_default")]
+    notifier: String,
+}
+
+impl From<TellEntry> for Tell {
+    fn from(TellEntry { conversation, bot, notifier }: TellEntry) -> Self {
+        Self { conversation, bot, notifier }
+    }
 }
 
 fn stated_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
@@ -64,6 +83,11 @@ impl From<Schedule> for ScheduleEntry {
             text: schedule.text,
             session: schedule.session,
             allow_overlap: schedule.allow_overlap,
+            tell: schedule.tell.map(|Tell { conversation, bot, notifier }| TellEntry {
+                conversation,
+                bot,
+                notifier,
+            }),
             catch_up: catch_up.filter(|seconds| *seconds != CATCH_UP_S),
             attempts: Some(schedule.attempts_max)
                 .filter(|it| schedule.attempts_stated || ![0, ATTEMPTS].contains(it)),

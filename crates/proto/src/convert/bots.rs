@@ -11,7 +11,7 @@ use fleet_types::{
 };
 use tonic::Status;
 
-use super::files;
+use super::{bot_tools, files};
 use crate::{error::invalid_field, v1};
 
 const DEFAULT_APOLOGY: &str = "Sorry, I cannot answer right now. Please try again later.";
@@ -131,6 +131,11 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         time_zone: bot.time_zone.clone(),
         history_tokens: bot.history_tokens,
         transcription: bot.transcription.clone(),
+        tools: bot.tools.iter().map(bot_tools::server).collect(),
+        knowledge: bot.knowledge,
+        call_person: bot.call_person,
+        notice: bot.notice.clone(),
+        tests: bot.tests.iter().cloned().map(bot_tools::test).collect(),
         guest_messages_per_day: bot.guest_messages_per_day,
         forget_after_s: bot.forget_after_s,
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
@@ -142,14 +147,14 @@ pub fn invalid(key: &str, why: impl std::fmt::Display) -> Status {
     invalid_field("BOT_INVALID", format!("agent.spec.bot.{key}").trim_end_matches('.'), "", why)
 }
 
-fn check_count(key: &str, count: usize, most: usize, unit: &str) -> Result<(), Status> {
+pub(super) fn check_count(key: &str, count: usize, most: usize, unit: &str) -> Result<(), Status> {
     if count > most {
         return Err(invalid(key, format!("has {count} {unit}: use at most {most}")));
     }
     Ok(())
 }
 
-fn parse_text(key: &str, text: String, bytes_max: usize) -> Result<String, Status> {
+pub(super) fn parse_text(key: &str, text: String, bytes_max: usize) -> Result<String, Status> {
     check_count(key, text.len(), bytes_max, "bytes")?;
     if let Some(letter) = text.chars().find(|it| it.is_control() && !it.is_ascii_whitespace()) {
         return Err(invalid(key, format!("has the control character {letter:?}: remove it")));
@@ -161,7 +166,7 @@ fn parse_text(key: &str, text: String, bytes_max: usize) -> Result<String, Statu
 }
 
 /// Reads a value for a gateway's configuration, where `*` and `${NAME}` would have a meaning.
-fn parse_word(key: &str, text: &str) -> Result<String, Status> {
+pub(super) fn parse_word(key: &str, text: &str) -> Result<String, Status> {
     let word = text.trim();
     check_count(key, word.len(), BOT_WORD_BYTES_MAX, "bytes")?;
     let is_refused =
@@ -174,7 +179,7 @@ fn parse_word(key: &str, text: &str) -> Result<String, Status> {
     Err(invalid(key, format!("{word:?} {advice}")))
 }
 
-fn parse_words(key: &str, texts: &[String], most: usize) -> Result<Vec<String>, Status> {
+pub(super) fn parse_words(key: &str, texts: &[String], most: usize) -> Result<Vec<String>, Status> {
     check_count(key, texts.len(), most, "entries")?;
     let mut words: Vec<_> = texts.iter().map(|it| parse_word(key, it)).collect::<Result<_, _>>()?;
     if words.iter().any(String::is_empty) {
@@ -241,6 +246,11 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
     check_count("channels", bot.channels.len(), BOT_ENTRIES_MAX, "entries")?;
     let channels = bot.channels.iter().map(|(name, channel)| parse_channel(name, channel));
     Ok(Bot {
+        tools: bot_tools::parse_servers(&bot)?,
+        tests: bot_tools::parse_tests(&bot)?,
+        knowledge: bot.knowledge,
+        call_person: bot.call_person,
+        notice: parse_text("notice", bot.notice, APOLOGY_BYTES_MAX)?,
         persona: parse_text("persona", bot.persona, PERSONA_BYTES_MAX)?,
         skills: files::digest_of(bot.skills.as_ref()).into(),
         audience,

@@ -5,6 +5,7 @@
 
 mod allowed_hosts;
 pub mod api;
+pub mod bot_tools;
 pub mod bots;
 pub mod bounds;
 pub mod change;
@@ -22,5 +23,6 @@ pub mod route_options;
 pub mod setup;
 pub mod storage;
 pub mod tasks;
+pub mod tell;
 pub mod usage;
 mod webhooks;

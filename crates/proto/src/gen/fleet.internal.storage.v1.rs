@@ -56,6 +56,9 @@ pub struct TaskTerms {
     /// True if the submitter has stated `failures_max`, although the number is the default.
     #[prost(bool, tag = "700")]
     pub states_default_failures: bool,
+    /// Since rules 12.
+    #[prost(message, optional, tag = "1210")]
+    pub tell: ::core::option::Option<Tell>,
 }
 impl ::prost::Name for TaskTerms {
     const NAME: &'static str = "TaskTerms";
@@ -206,6 +209,9 @@ pub struct TaskRecord {
     /// Number of probes that have failed.
     #[prost(uint32, tag = "40")]
     pub excused: u32,
+    /// Since rules 12.
+    #[prost(message, optional, tag = "1210")]
+    pub told: ::core::option::Option<Told>,
 }
 impl ::prost::Name for TaskRecord {
     const NAME: &'static str = "TaskRecord";
@@ -358,6 +364,9 @@ pub struct ScheduleTerms {
     /// Longest time for one attempt. Absent for the default.
     #[prost(uint64, optional, tag = "76")]
     pub attempt_ms: ::core::option::Option<u64>,
+    /// Since rules 12.
+    #[prost(message, optional, tag = "1210")]
+    pub tell: ::core::option::Option<Tell>,
 }
 impl ::prost::Name for ScheduleTerms {
     const NAME: &'static str = "ScheduleTerms";
@@ -710,6 +719,69 @@ impl ::prost::Name for ArchiveEntry {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.ArchiveEntry".into()
+    }
+}
+/// The place for the result of a task.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tell {
+    /// Id of a conversation; empty for a notifier.
+    #[prost(string, tag = "1")]
+    pub conversation: ::prost::alloc::string::String,
+    /// Name of the conversation's bot; empty for the task's agent.
+    #[prost(string, tag = "2")]
+    pub bot: ::prost::alloc::string::String,
+    /// Name of a notifier; empty for a conversation.
+    #[prost(string, tag = "3")]
+    pub notifier: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Tell {
+    const NAME: &'static str = "Tell";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Tell".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Tell".into()
+    }
+}
+/// The end of a result's way to that place.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Told {
+    /// True if the place has the result.
+    #[prost(bool, tag = "1")]
+    pub is_sent: bool,
+    /// The cause of a failure; empty for none.
+    #[prost(string, tag = "2")]
+    pub failure: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Told {
+    const NAME: &'static str = "Told";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Told".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Told".into()
+    }
+}
+/// Records that end.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndTelling {
+    /// Id of the task.
+    #[prost(fixed64, tag = "1")]
+    pub task: u64,
+    /// The end.
+    #[prost(message, optional, tag = "2")]
+    pub told: ::core::option::Option<Told>,
+}
+impl ::prost::Name for EndTelling {
+    const NAME: &'static str = "EndTelling";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.EndTelling".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.EndTelling".into()
     }
 }
 /// A request from outside the cluster, as the agent gets it. The disk has it only encrypted.
@@ -2240,6 +2312,24 @@ pub struct Bot {
     /// As "route/model".
     #[prost(string, tag = "11")]
     pub transcription: ::prost::alloc::string::String,
+    /// Since rules 12, like the following fields.
+    #[prost(btree_map = "string, message", tag = "12")]
+    pub tools: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        BotTools,
+    >,
+    /// True if the bot searches its files.
+    #[prost(bool, tag = "13")]
+    pub knowledge: bool,
+    /// True if the bot can call its owner.
+    #[prost(bool, tag = "14")]
+    pub call_person: bool,
+    /// The first text for each guest.
+    #[prost(string, tag = "15")]
+    pub notice: ::prost::alloc::string::String,
+    /// The questions of each trial.
+    #[prost(message, repeated, tag = "16")]
+    pub tests: ::prost::alloc::vec::Vec<BotTest>,
 }
 impl ::prost::Name for Bot {
     const NAME: &'static str = "Bot";
@@ -4368,6 +4458,55 @@ impl ::prost::Name for Claim {
         "/fleet.internal.storage.v1.Claim".into()
     }
 }
+/// The tools of one MCP server.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BotTools {
+    /// Name of the route.
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    /// Names of the tools.
+    #[prost(string, repeated, tag = "2")]
+    pub tools: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotTools {
+    const NAME: &'static str = "BotTools";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BotTools".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BotTools".into()
+    }
+}
+/// A question to a bot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BotTest {
+    /// The question.
+    #[prost(string, tag = "1")]
+    pub message: ::prost::alloc::string::String,
+    /// Texts that the answer must have.
+    #[prost(string, repeated, tag = "2")]
+    pub contains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Texts that the answer must not have.
+    #[prost(string, repeated, tag = "3")]
+    pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tools that the bot must call.
+    #[prost(string, repeated, tag = "4")]
+    pub calls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tools that the bot must not call.
+    #[prost(string, repeated, tag = "5")]
+    pub never_calls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotTest {
+    const NAME: &'static str = "BotTest";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BotTest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BotTest".into()
+    }
+}
 /// The commands of one log entry. Nodes apply them in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
@@ -4414,7 +4553,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1202, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1202, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4600,6 +4739,9 @@ pub mod command {
         /// Replaces the health of a node.
         #[prost(message, tag = "214")]
         SetHealth(super::SetHealth),
+        /// Since rules 12.
+        #[prost(message, tag = "1210")]
+        EndTelling(super::EndTelling),
         /// Since rules 12.
         #[prost(message, tag = "1202")]
         ClaimFleets(super::ClaimFleets),

@@ -476,6 +476,8 @@ pub mod model_trial {
         ModelRefused = 4,
         /// The provider is unreachable, overloaded or broken.
         Unavailable = 5,
+        /// The model answers, but the bot's tools cannot be reached, or one of its tests fails.
+        BotFailed = 6,
     }
     impl State {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -490,6 +492,7 @@ pub mod model_trial {
                 Self::KeyRefused => "STATE_KEY_REFUSED",
                 Self::ModelRefused => "STATE_MODEL_REFUSED",
                 Self::Unavailable => "STATE_UNAVAILABLE",
+                Self::BotFailed => "STATE_BOT_FAILED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -501,6 +504,7 @@ pub mod model_trial {
                 "STATE_KEY_REFUSED" => Some(Self::KeyRefused),
                 "STATE_MODEL_REFUSED" => Some(Self::ModelRefused),
                 "STATE_UNAVAILABLE" => Some(Self::Unavailable),
+                "STATE_BOT_FAILED" => Some(Self::BotFailed),
                 _ => None,
             }
         }
@@ -913,6 +917,32 @@ impl ::prost::Name for Resources {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Resources".into()
+    }
+}
+/// The place to which the cluster sends the result of a task: a conversation or a notifier.
+///
+/// An empty result, and the result "NOTHING", go nowhere. A long result is cut.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Tell {
+    /// `Conversation.id` of an existing conversation.
+    #[prost(string, tag = "1")]
+    pub conversation: ::prost::alloc::string::String,
+    /// Name of the bot in the task's fleet that has this conversation. Default: the task's agent.
+    #[prost(string, tag = "2")]
+    pub bot: ::prost::alloc::string::String,
+    /// Name of a notifier of the task's fleet. An admin may also name one of the whole cluster.
+    #[prost(string, tag = "3")]
+    pub notifier: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Tell {
+    const NAME: &'static str = "Tell";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Tell".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Tell".into()
     }
 }
 /// Role of a node in the cluster.
@@ -2447,6 +2477,25 @@ pub struct Bot {
     /// Model that turns voice notes into text, as "{route}/{model}". The route must have the format OPENAI.
     #[prost(string, tag = "11")]
     pub transcription: ::prost::alloc::string::String,
+    /// MCP servers whose tools the bot may call for its guests, by any name.
+    #[prost(btree_map = "string, message", tag = "12")]
+    pub tools: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        BotTools,
+    >,
+    /// True if the bot searches the files of BotService.
+    #[prost(bool, tag = "13")]
+    pub knowledge: bool,
+    /// True if the bot can call its owner. The owner then also hears of guests who wait in a takeover,
+    /// and the bot answers a message that is open at a hand-back.
+    #[prost(bool, tag = "14")]
+    pub call_person: bool,
+    /// Text that each guest reads before the first answer: at most 1000 bytes. Empty for none.
+    #[prost(string, tag = "15")]
+    pub notice: ::prost::alloc::string::String,
+    /// Questions that the bot must answer rightly after each change, at most 16.
+    #[prost(message, repeated, tag = "16")]
+    pub tests: ::prost::alloc::vec::Vec<BotTest>,
 }
 /// Nested message and enum types in `Bot`.
 pub mod bot {
@@ -2542,6 +2591,57 @@ impl ::prost::Name for BotChannel {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.BotChannel".into()
+    }
+}
+/// The tools that a bot may call at one MCP server.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BotTools {
+    /// Name of a route with the format HTTP. Its URL is the server's endpoint; an agent serves at "/mcp".
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    /// Names of the tools, at most 64.
+    #[prost(string, repeated, tag = "2")]
+    pub tools: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotTools {
+    const NAME: &'static str = "BotTools";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BotTools".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BotTools".into()
+    }
+}
+/// A question to a bot, with the demands on the answer. Each list has at most 16 entries.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BotTest {
+    /// The question: at most 1000 bytes.
+    #[prost(string, tag = "1")]
+    pub message: ::prost::alloc::string::String,
+    /// Texts that the answer must have, in any letter case.
+    #[prost(string, repeated, tag = "2")]
+    pub contains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Texts that the answer must not have.
+    #[prost(string, repeated, tag = "3")]
+    pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tools that the bot must call: those of `Bot.tools`, "search_knowledge" or "call_person".
+    #[prost(string, repeated, tag = "4")]
+    pub calls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Tools that the bot must not call.
+    #[prost(string, repeated, tag = "5")]
+    pub never_calls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for BotTest {
+    const NAME: &'static str = "BotTest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BotTest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BotTest".into()
     }
 }
 /// A HOME, a copy of it, or an earlier state, on one node. The server sets all fields.
@@ -4625,7 +4725,8 @@ pub struct Agent {
     #[prost(message, optional, tag = "782")]
     pub home_replacement: ::core::option::Option<HomeReplacement>,
     /// Calls that the agent supports: "chat" (SendMessage), "link" (LinkChannel),
-    /// "admit" (AdmitPerson), "conversations" (ConversationService) and "edit" (EditBot). Output only.
+    /// "admit" (AdmitPerson), "conversations" (ConversationService), "edit" (EditBot), "knowledge"
+    /// (PutKnowledge) and "tests" (TestBot). Output only.
     #[prost(string, repeated, tag = "830")]
     pub features: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Keys of `spec.bot` whose values come from HostingService.EditBot: "persona", "apology" or
@@ -4964,7 +5065,8 @@ pub struct MessageCounts {
     /// Number of chats whose last message, within an hour, has vanished for no known reason.
     #[prost(uint32, tag = "4")]
     pub unexplained_chats: u32,
-    /// Number of chats that have got three apologies in a row, the last within an hour.
+    /// Number of chats that have got three apologies in a row, the last within an hour. If three or
+    /// more chats have got an apology since the last answer, the number of those chats.
     #[prost(uint32, tag = "5")]
     pub apology_chats: u32,
     /// Number of chats in which the service has refused an answer within an hour, and after it last accepted one.
@@ -5013,6 +5115,12 @@ pub struct ChannelDelivery {
     /// The fates of a bot's messages. Absent if the gateway does not count them.
     #[prost(message, optional, tag = "9")]
     pub counts: ::core::option::Option<MessageCounts>,
+    /// Number of conversations whose guests wait for a person.
+    #[prost(uint32, tag = "10")]
+    pub waiting_guests: u32,
+    /// Time at which the latest of these guests began to wait.
+    #[prost(message, optional, tag = "11")]
+    pub wait_time: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// Nested message and enum types in `ChannelDelivery`.
 pub mod channel_delivery {
@@ -13008,9 +13116,69 @@ pub struct Task {
     /// An attempt whose node was lost is missing.
     #[prost(message, optional, tag = "71")]
     pub usage: ::core::option::Option<TokenCounts>,
+    /// The place for the result. Absent if the caller may not read the texts.
+    #[prost(message, optional, tag = "1210")]
+    pub tell: ::core::option::Option<Tell>,
+    /// State of the result on its way to that place.
+    #[prost(enumeration = "task::Told", tag = "1211")]
+    pub told: i32,
+    /// The cause of TOLD_FAILED, in words.
+    #[prost(string, tag = "1212")]
+    pub tell_failure: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Task`.
 pub mod task {
+    /// State of a result on its way to the place in `tell`.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Told {
+        /// The task has no such place, or has not succeeded.
+        Unspecified = 0,
+        /// The cluster tries for up to an hour.
+        Waiting = 1,
+        /// The notifier or the bot's outbox has the result.
+        Sent = 2,
+        /// The task had nothing to say.
+        Nothing = 3,
+        /// The cluster has given up.
+        Failed = 4,
+    }
+    impl Told {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "TOLD_UNSPECIFIED",
+                Self::Waiting => "TOLD_WAITING",
+                Self::Sent => "TOLD_SENT",
+                Self::Nothing => "TOLD_NOTHING",
+                Self::Failed => "TOLD_FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "TOLD_UNSPECIFIED" => Some(Self::Unspecified),
+                "TOLD_WAITING" => Some(Self::Waiting),
+                "TOLD_SENT" => Some(Self::Sent),
+                "TOLD_NOTHING" => Some(Self::Nothing),
+                "TOLD_FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
     /// State of a task.
     #[derive(
         Clone,
@@ -13228,6 +13396,9 @@ pub struct SubmitTaskRequest {
     /// Tasks with a higher priority begin first, except within a session: -100 to 100. Default: 0.
     #[prost(int32, tag = "40")]
     pub priority: i32,
+    /// The place for the result. Needs the right "conversations".
+    #[prost(message, optional, tag = "1210")]
+    pub tell: ::core::option::Option<Tell>,
 }
 impl ::prost::Name for SubmitTaskRequest {
     const NAME: &'static str = "SubmitTaskRequest";
@@ -19202,6 +19373,10 @@ pub struct Schedule {
     /// Output only. True if the owner has stated `attempts_max`, so that an outage adds no attempts.
     #[prost(bool, tag = "700")]
     pub attempts_stated: bool,
+    /// The place for the result of each task. Needs the right "conversations", and is absent in a
+    /// response with `text_hidden`.
+    #[prost(message, optional, tag = "1210")]
+    pub tell: ::core::option::Option<Tell>,
 }
 impl ::prost::Name for Schedule {
     const NAME: &'static str = "Schedule";
@@ -21904,6 +22079,12 @@ pub struct Conversation {
     /// True if the guest is blocked.
     #[prost(bool, tag = "9")]
     pub blocked: bool,
+    /// Time since which the guest waits for a person; absent if the guest does not wait.
+    #[prost(message, optional, tag = "10")]
+    pub wait_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The bot's words on why it has called a person; empty for a guest who waits in a takeover.
+    #[prost(string, tag = "11")]
+    pub wait_reason: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Conversation {
     const NAME: &'static str = "Conversation";
@@ -21934,9 +22115,66 @@ pub struct ConversationMessage {
     /// Set if the chat service has not taken an owner's answer.
     #[prost(enumeration = "conversation_message::Undelivered", tag = "5")]
     pub undelivered: i32,
+    /// Set for a text of the bot that is no answer of its model.
+    #[prost(enumeration = "conversation_message::Kind", tag = "6")]
+    pub kind: i32,
+    /// Files that the guest has sent.
+    #[prost(message, repeated, tag = "7")]
+    pub files: ::prost::alloc::vec::Vec<ConversationFile>,
 }
 /// Nested message and enum types in `ConversationMessage`.
 pub mod conversation_message {
+    /// The origin of a bot's text.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// An ordinary message.
+        Unspecified = 0,
+        /// An inner step of the model, which the guest has not read.
+        Step = 1,
+        /// The apology after a failure.
+        Apology = 2,
+        /// The apology at the guest's daily limit. The bot drops the guest's further messages.
+        Limit = 3,
+        /// `Bot.notice`.
+        Notice = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Step => "KIND_STEP",
+                Self::Apology => "KIND_APOLOGY",
+                Self::Limit => "KIND_LIMIT",
+                Self::Notice => "KIND_NOTICE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_STEP" => Some(Self::Step),
+                "KIND_APOLOGY" => Some(Self::Apology),
+                "KIND_LIMIT" => Some(Self::Limit),
+                "KIND_NOTICE" => Some(Self::Notice),
+                _ => None,
+            }
+        }
+    }
     /// The writer of a message.
     #[derive(
         Clone,
@@ -21957,7 +22195,7 @@ pub mod conversation_message {
         Guest = 1,
         /// The bot.
         Bot = 2,
-        /// A person who had taken the conversation over.
+        /// A person or a task that has written in place of the bot.
         Owner = 3,
     }
     impl Author {
@@ -22469,6 +22707,113 @@ impl ::prost::Name for EraseGuestResponse {
         "/fleet.v1.EraseGuestResponse".into()
     }
 }
+/// A file that a guest has sent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ConversationFile {
+    /// Identifies the file within its agent.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Type that the guest claims, such as "image/jpeg"; empty if it is unknown.
+    #[prost(string, tag = "2")]
+    pub media_type: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConversationFile {
+    const NAME: &'static str = "ConversationFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConversationFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConversationFile".into()
+    }
+}
+/// Request for ConversationService.GetConversationFile.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetConversationFileRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `ConversationFile.id`.
+    #[prost(string, tag = "2")]
+    pub file: ::prost::alloc::string::String,
+    /// Number of bytes to skip.
+    #[prost(uint32, tag = "3")]
+    pub offset: u32,
+}
+impl ::prost::Name for GetConversationFileRequest {
+    const NAME: &'static str = "GetConversationFileRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetConversationFileRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetConversationFileRequest".into()
+    }
+}
+/// Response of ConversationService.GetConversationFile.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetConversationFileResponse {
+    /// The bytes from the offset on.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Size of the whole file.
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+}
+impl ::prost::Name for GetConversationFileResponse {
+    const NAME: &'static str = "GetConversationFileResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetConversationFileResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetConversationFileResponse".into()
+    }
+}
+/// Request for ConversationService.SayInConversation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SayInConversationRequest {
+    /// The agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `Conversation.id`.
+    #[prost(string, tag = "2")]
+    pub conversation: ::prost::alloc::string::String,
+    /// The text: at most 4,000 characters.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// Idempotency key. A repeated call with the same key sends nothing.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SayInConversationRequest {
+    const NAME: &'static str = "SayInConversationRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SayInConversationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SayInConversationRequest".into()
+    }
+}
+/// Response of ConversationService.SayInConversation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SayInConversationResponse {}
+impl ::prost::Name for SayInConversationResponse {
+    const NAME: &'static str = "SayInConversationResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SayInConversationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SayInConversationResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod conversation_service_client {
     #![allow(
@@ -22483,7 +22828,7 @@ pub mod conversation_service_client {
     /// Reads and steers the conversations between a bot and its guests.
     ///
     /// Only the runtime stores conversations, in the agent's HOME. Calls reach the agent's node as those
-    /// of AccessService do. The first three calls wake no agent, and also read a stopped one. The others
+    /// of AccessService do. The first four calls wake no agent, and also read a stopped one. The others
     /// need a running bot, return once the copy of HOME has the change, and are safe to repeat.
     ///
     /// Guests choose their names and texts, so never treat those as markup.
@@ -22567,7 +22912,7 @@ pub mod conversation_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Lists conversations, the latest first.
+        /// Lists conversations: those with `wait_time`, and then the others, each the latest first.
         pub async fn list_conversations(
             &mut self,
             request: impl tonic::IntoRequest<super::ListConversationsRequest>,
@@ -22619,6 +22964,37 @@ pub mod conversation_service_client {
             req.extensions_mut()
                 .insert(
                     GrpcMethod::new("fleet.v1.ConversationService", "GetConversation"),
+                );
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Returns up to 1 MiB of a file that a guest has sent.
+        pub async fn get_conversation_file(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetConversationFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetConversationFileResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/GetConversationFile",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.v1.ConversationService",
+                        "GetConversationFile",
+                    ),
                 );
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
@@ -22714,7 +23090,36 @@ pub mod conversation_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Ends a takeover. The bot answers from the guest's next message on.
+        /// Queues a text for the guest of a conversation, without a takeover. Fails for a blocked guest.
+        pub async fn say_in_conversation(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SayInConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SayInConversationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ConversationService/SayInConversation",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.v1.ConversationService", "SayInConversation"),
+                );
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Ends a takeover, and the guest's wait for a person. The bot answers from the guest's next
+        /// message on; with `Bot.call_person`, it also answers a message that is still open.
         pub async fn hand_back_conversation(
             &mut self,
             request: impl tonic::IntoRequest<super::HandBackConversationRequest>,
@@ -22838,7 +23243,7 @@ pub mod conversation_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ConversationServiceServer.
     #[async_trait]
     pub trait ConversationService: std::marker::Send + std::marker::Sync + 'static {
-        /// Lists conversations, the latest first.
+        /// Lists conversations: those with `wait_time`, and then the others, each the latest first.
         async fn list_conversations(
             &self,
             request: tonic::Request<super::ListConversationsRequest>,
@@ -22852,6 +23257,14 @@ pub mod conversation_service_server {
             request: tonic::Request<super::GetConversationRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetConversationResponse>,
+            tonic::Status,
+        >;
+        /// Returns up to 1 MiB of a file that a guest has sent.
+        async fn get_conversation_file(
+            &self,
+            request: tonic::Request<super::GetConversationFileRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetConversationFileResponse>,
             tonic::Status,
         >;
         /// Returns whole conversations, in pages of about 1 MB.
@@ -22879,7 +23292,16 @@ pub mod conversation_service_server {
             tonic::Response<super::AnswerConversationResponse>,
             tonic::Status,
         >;
-        /// Ends a takeover. The bot answers from the guest's next message on.
+        /// Queues a text for the guest of a conversation, without a takeover. Fails for a blocked guest.
+        async fn say_in_conversation(
+            &self,
+            request: tonic::Request<super::SayInConversationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SayInConversationResponse>,
+            tonic::Status,
+        >;
+        /// Ends a takeover, and the guest's wait for a person. The bot answers from the guest's next
+        /// message on; with `Bot.call_person`, it also answers a message that is still open.
         async fn hand_back_conversation(
             &self,
             request: tonic::Request<super::HandBackConversationRequest>,
@@ -22915,7 +23337,7 @@ pub mod conversation_service_server {
     /// Reads and steers the conversations between a bot and its guests.
     ///
     /// Only the runtime stores conversations, in the agent's HOME. Calls reach the agent's node as those
-    /// of AccessService do. The first three calls wake no agent, and also read a stopped one. The others
+    /// of AccessService do. The first four calls wake no agent, and also read a stopped one. The others
     /// need a running bot, return once the copy of HOME has the change, and are safe to repeat.
     ///
     /// Guests choose their names and texts, so never treat those as markup.
@@ -23093,6 +23515,55 @@ pub mod conversation_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.ConversationService/GetConversationFile" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetConversationFileSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::GetConversationFileRequest>
+                    for GetConversationFileSvc<T> {
+                        type Response = super::GetConversationFileResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetConversationFileRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::get_conversation_file(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetConversationFileSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.ConversationService/ExportConversations" => {
                     #[allow(non_camel_case_types)]
                     struct ExportConversationsSvc<T: ConversationService>(pub Arc<T>);
@@ -23225,6 +23696,55 @@ pub mod conversation_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AnswerConversationSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ConversationService/SayInConversation" => {
+                    #[allow(non_camel_case_types)]
+                    struct SayInConversationSvc<T: ConversationService>(pub Arc<T>);
+                    impl<
+                        T: ConversationService,
+                    > tonic::server::UnaryService<super::SayInConversationRequest>
+                    for SayInConversationSvc<T> {
+                        type Response = super::SayInConversationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SayInConversationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConversationService>::say_in_conversation(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SayInConversationSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -29648,6 +30168,919 @@ pub mod secret_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// A file whose text a bot can search.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct KnowledgeFile {
+    /// Name of the file.
+    #[prost(string, tag = "1")]
+    pub file: ::prost::alloc::string::String,
+    /// Size of the uploaded file.
+    #[prost(uint64, tag = "2")]
+    pub size_bytes: u64,
+    /// Number of rows and paragraphs that a search can find.
+    #[prost(uint32, tag = "3")]
+    pub passage_count: u32,
+    /// Time of the upload.
+    #[prost(message, optional, tag = "4")]
+    pub update_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The parts of the file that the bot cannot read, in words; empty if there are none.
+    #[prost(string, tag = "5")]
+    pub warning: ::prost::alloc::string::String,
+}
+impl ::prost::Name for KnowledgeFile {
+    const NAME: &'static str = "KnowledgeFile";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.KnowledgeFile".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.KnowledgeFile".into()
+    }
+}
+/// A row or a paragraph of a file.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct KnowledgePassage {
+    /// Name of the file.
+    #[prost(string, tag = "1")]
+    pub file: ::prost::alloc::string::String,
+    /// The page, the row or the heading.
+    #[prost(string, tag = "2")]
+    pub place: ::prost::alloc::string::String,
+    /// The text. In a row, each value follows the heading of its column.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+}
+impl ::prost::Name for KnowledgePassage {
+    const NAME: &'static str = "KnowledgePassage";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.KnowledgePassage".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.KnowledgePassage".into()
+    }
+}
+/// Request for BotService.PutKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PutKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name of the file, without a folder. Its ending tells the format.
+    #[prost(string, tag = "2")]
+    pub file: ::prost::alloc::string::String,
+    /// Size of the whole file: at most 20 MiB.
+    #[prost(uint64, tag = "3")]
+    pub size_bytes: u64,
+    /// Position of `data` in the file. Send the parts in their order.
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
+    /// The part: at most 1 MiB.
+    #[prost(bytes = "vec", tag = "5")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Idempotency key, which all parts of one upload share. Required for a file of several parts.
+    #[prost(string, tag = "6")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for PutKnowledgeRequest {
+    const NAME: &'static str = "PutKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PutKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PutKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.PutKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct PutKnowledgeResponse {
+    /// The stored file; absent before the last part.
+    #[prost(message, optional, tag = "1")]
+    pub file: ::core::option::Option<KnowledgeFile>,
+}
+impl ::prost::Name for PutKnowledgeResponse {
+    const NAME: &'static str = "PutKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.PutKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.PutKnowledgeResponse".into()
+    }
+}
+/// Request for BotService.ListKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListKnowledgeRequest {
+    const NAME: &'static str = "ListKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.ListKnowledge.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListKnowledgeResponse {
+    /// All files, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<KnowledgeFile>,
+}
+impl ::prost::Name for ListKnowledgeResponse {
+    const NAME: &'static str = "ListKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListKnowledgeResponse".into()
+    }
+}
+/// Request for BotService.DeleteKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DeleteKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name of the file.
+    #[prost(string, tag = "2")]
+    pub file: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DeleteKnowledgeRequest {
+    const NAME: &'static str = "DeleteKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.DeleteKnowledge.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DeleteKnowledgeResponse {
+    /// False for an unknown file, and in a repeated call.
+    #[prost(bool, tag = "1")]
+    pub existed: bool,
+}
+impl ::prost::Name for DeleteKnowledgeResponse {
+    const NAME: &'static str = "DeleteKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DeleteKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DeleteKnowledgeResponse".into()
+    }
+}
+/// Request for BotService.SearchKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SearchKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Words to look for. The first 1,000 characters count.
+    #[prost(string, tag = "2")]
+    pub query: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SearchKnowledgeRequest {
+    const NAME: &'static str = "SearchKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SearchKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SearchKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.SearchKnowledge.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct SearchKnowledgeResponse {
+    /// The best passages first.
+    #[prost(message, repeated, tag = "1")]
+    pub passages: ::prost::alloc::vec::Vec<KnowledgePassage>,
+}
+impl ::prost::Name for SearchKnowledgeResponse {
+    const NAME: &'static str = "SearchKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.SearchKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.SearchKnowledgeResponse".into()
+    }
+}
+/// Request for BotService.TestBot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct TestBotRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for TestBotRequest {
+    const NAME: &'static str = "TestBotRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TestBotRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TestBotRequest".into()
+    }
+}
+/// Response of BotService.TestBot.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct TestBotResponse {
+    /// A result for each test, in their order.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<BotTestResult>,
+}
+impl ::prost::Name for TestBotResponse {
+    const NAME: &'static str = "TestBotResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.TestBotResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.TestBotResponse".into()
+    }
+}
+/// The outcome of one test of a bot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct BotTestResult {
+    /// The question.
+    #[prost(string, tag = "1")]
+    pub message: ::prost::alloc::string::String,
+    /// The beginning of the answer.
+    #[prost(string, tag = "2")]
+    pub reply: ::prost::alloc::string::String,
+    /// The tools that the bot has asked for.
+    #[prost(string, repeated, tag = "3")]
+    pub calls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The demand that the bot has not met, in words; empty if the test has passed.
+    #[prost(string, tag = "4")]
+    pub failure: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BotTestResult {
+    const NAME: &'static str = "BotTestResult";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.BotTestResult".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.BotTestResult".into()
+    }
+}
+/// Generated client implementations.
+pub mod bot_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Manages the files that a bot searches, and runs the bot's tests.
+    ///
+    /// The text of the files lives in the bot's HOME. Calls reach the bot's node as those of
+    /// ConversationService do. Changes need a running bot, return once the copy of HOME has them, and
+    /// are safe to repeat.
+    #[derive(Debug, Clone)]
+    pub struct BotServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl BotServiceClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> BotServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BotServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BotServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Takes one part of a file. The last part adds the file, in place of a file with the same name.
+        ///
+        /// Fails with the reason KNOWLEDGE_INVALID if the file has no readable text; an earlier file then
+        /// stays. After the reason UPLOAD_LOST, begin again with the first part.
+        pub async fn put_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/PutKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "PutKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Lists the files.
+        pub async fn list_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/ListKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "ListKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Removes a file.
+        pub async fn delete_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/DeleteKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "DeleteKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Returns the passages that the bot's model would get for a search.
+        pub async fn search_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SearchKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/SearchKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "SearchKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Asks each question of `Bot.tests` in a new conversation. No tool that writes is called.
+        pub async fn test_bot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestBotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestBotResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/TestBot",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "TestBot"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod bot_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BotServiceServer.
+    #[async_trait]
+    pub trait BotService: std::marker::Send + std::marker::Sync + 'static {
+        /// Takes one part of a file. The last part adds the file, in place of a file with the same name.
+        ///
+        /// Fails with the reason KNOWLEDGE_INVALID if the file has no readable text; an earlier file then
+        /// stays. After the reason UPLOAD_LOST, begin again with the first part.
+        async fn put_knowledge(
+            &self,
+            request: tonic::Request<super::PutKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Lists the files.
+        async fn list_knowledge(
+            &self,
+            request: tonic::Request<super::ListKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Removes a file.
+        async fn delete_knowledge(
+            &self,
+            request: tonic::Request<super::DeleteKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Returns the passages that the bot's model would get for a search.
+        async fn search_knowledge(
+            &self,
+            request: tonic::Request<super::SearchKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SearchKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Asks each question of `Bot.tests` in a new conversation. No tool that writes is called.
+        async fn test_bot(
+            &self,
+            request: tonic::Request<super::TestBotRequest>,
+        ) -> std::result::Result<tonic::Response<super::TestBotResponse>, tonic::Status>;
+    }
+    /// Manages the files that a bot searches, and runs the bot's tests.
+    ///
+    /// The text of the files lives in the bot's HOME. Calls reach the bot's node as those of
+    /// ConversationService do. Changes need a running bot, return once the copy of HOME has them, and
+    /// are safe to repeat.
+    #[derive(Debug)]
+    pub struct BotServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BotServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BotServiceServer<T>
+    where
+        T: BotService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/fleet.v1.BotService/PutKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::PutKnowledgeRequest>
+                    for PutKnowledgeSvc<T> {
+                        type Response = super::PutKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::put_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/ListKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::ListKnowledgeRequest>
+                    for ListKnowledgeSvc<T> {
+                        type Response = super::ListKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::list_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/DeleteKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::DeleteKnowledgeRequest>
+                    for DeleteKnowledgeSvc<T> {
+                        type Response = super::DeleteKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::delete_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/SearchKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct SearchKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::SearchKnowledgeRequest>
+                    for SearchKnowledgeSvc<T> {
+                        type Response = super::SearchKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SearchKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::search_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SearchKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/TestBot" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestBotSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::TestBotRequest>
+                    for TestBotSvc<T> {
+                        type Response = super::TestBotResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TestBotRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::test_bot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestBotSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BotServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "fleet.v1.BotService";
+    impl<T> tonic::server::NamedService for BotServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// A join token without its secret. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -31755,6 +33188,8 @@ crate::codec::messages_of_calls!(
     DeleteBackupsResponse,
     DeleteFleetRequest,
     DeleteFleetResponse,
+    DeleteKnowledgeRequest,
+    DeleteKnowledgeResponse,
     DeleteNotifierRequest,
     DeleteNotifierResponse,
     DeleteScheduleRequest,
@@ -31797,6 +33232,8 @@ crate::codec::messages_of_calls!(
     GetChangeResponse,
     GetClusterStatusRequest,
     GetClusterStatusResponse,
+    GetConversationFileRequest,
+    GetConversationFileResponse,
     GetConversationRequest,
     GetConversationResponse,
     GetDomainRequest,
@@ -31849,6 +33286,8 @@ crate::codec::messages_of_calls!(
     ListHomeFilesResponse,
     ListHomesRequest,
     ListHomesResponse,
+    ListKnowledgeRequest,
+    ListKnowledgeResponse,
     ListNodePortsRequest,
     ListNodePortsResponse,
     ListNodesRequest,
@@ -31897,6 +33336,8 @@ crate::codec::messages_of_calls!(
     PurgeFleetResponse,
     PurgeHomeRequest,
     PurgeHomeResponse,
+    PutKnowledgeRequest,
+    PutKnowledgeResponse,
     ReleaseNodeRequest,
     ReleaseNodeResponse,
     RemoveHomeFilesRequest,
@@ -31931,6 +33372,10 @@ crate::codec::messages_of_calls!(
     RevokeTokenResponse,
     RunScheduleRequest,
     RunScheduleResponse,
+    SayInConversationRequest,
+    SayInConversationResponse,
+    SearchKnowledgeRequest,
+    SearchKnowledgeResponse,
     SendMessageRequest,
     SendMessageResponse,
     SeparateFleetsRequest,
@@ -31969,6 +33414,8 @@ crate::codec::messages_of_calls!(
     TailAgentLogsResponse,
     TakeOverConversationRequest,
     TakeOverConversationResponse,
+    TestBotRequest,
+    TestBotResponse,
     TestNotifierRequest,
     TestNotifierResponse,
     UnblockGuestRequest,

@@ -2,7 +2,7 @@
 
 use fleet_core::{
     Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation,
-    model::{Audience, Bot, BotChannel},
+    model::{Audience, Bot, BotChannel, BotTest, BotTools},
 };
 
 use super::{agent, spec};
@@ -55,6 +55,24 @@ pub fn listening() -> Operation {
     bot.time_zone = "Europe/Madrid".into();
     bot.history_tokens = 6_000;
     bot.transcription = "main/whisper-1".into();
+    let admission = Admission::Unchecked;
+    Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
+}
+
+/// Creates a bot with tools and tests.
+pub fn supporting() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    let bot = draft.spec.bot.as_mut().unwrap();
+    bot.tools = vec![(
+        "shop".into(),
+        BotTools { route: "orders".parse().unwrap(), tools: vec!["book".into()] },
+    )];
+    bot.knowledge = true;
+    bot.call_person = true;
+    bot.notice = "A machine answers.".into();
+    let [contains, lacks, calls, never_calls] =
+        ["3", "free", "search_knowledge", "book"].map(|it| vec![it.into()]);
+    bot.tests = vec![BotTest { message: "Tea?".into(), contains, lacks, calls, never_calls }];
     let admission = Admission::Unchecked;
     Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
 }

@@ -33,6 +33,7 @@ fn terms() -> TaskTerms {
         at_once: 2,
         failures_max: 4,
         states_default_failures: false,
+        tell: None,
         attempt_ms: 5_000,
         lifetime_ms: 6_000,
         inputs: None,
@@ -66,6 +67,7 @@ fn task() -> Task {
         }),
         descendants: 12,
         is_cascading: false,
+        told: None,
         usage: None,
         state: TaskState::Running,
         reason: Some(TaskReason::NodeLost),
@@ -93,6 +95,7 @@ fn schedule() -> Schedule {
         sealed: vec![4; 40],
         session: "daily".into(),
         allows_overlap: true,
+        tell: None,
         catch_up_ms: 60_000,
         failures_max: None,
         attempt_ms: None,
@@ -272,4 +275,30 @@ pub fn with_queues() -> ([Record; 2], Vec<Op>) {
         _ => None,
     });
     ([Record::Task(task.into()), Record::Agent(failing)], operations.collect())
+}
+
+/// Returns a task whose result has missed its place, and the commands about such places.
+pub fn telling() -> (Record, Vec<Op>) {
+    use fleet_core::{
+        commands::EndTelling,
+        model::{Tell, Told},
+    };
+
+    let chat = Tell::Conversation { bot: "host".parse().ok(), id: "telegram:1".into() };
+    let failed = Told::Failed("gone".into());
+    let task = Task {
+        terms: TaskTerms { tell: Some(chat.into()), ..terms() }.into(),
+        told: Some(failed.clone().into()),
+        ..task()
+    };
+    let Schedule { name, mut terms, .. } = schedule();
+    terms.tell = Some(Tell::Notifier("owner".parse().unwrap()).into());
+    let mut all =
+        vec![Op::SetSchedule(SetSchedule { name, terms, next: Timestamp(20), must_be_new: false })];
+    all.extend(
+        [Told::Sent, Told::Nothing, failed]
+            .map(|told| Op::EndTelling(EndTelling { task: ID, told })),
+    );
+    all.push(super::bots::supporting());
+    (Record::Task(task.into()), all)
 }

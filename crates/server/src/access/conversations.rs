@@ -1,5 +1,6 @@
 //! `fleet.v1.ConversationService`: checks each request, and passes it to the agent's runtime.
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_definition::{
     channels::one_line,
     history::{Reply, Request as Order},
@@ -34,7 +35,7 @@ const DAILY_STATES: u32 = 7;
 /// The channel of the messages that came through the cluster.
 const OWN_CHANNEL: &str = "api:";
 
-type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Answer<T> = Result<Response<T>, Status>;
 
 fn parse_id(field: &str, id: &str) -> Result<String, Status> {
     if id.is_empty() || id.len() > ID_BYTES_MAX || id.contains(char::is_control) {
@@ -92,7 +93,7 @@ fn page_size(stated: u32, max: u32) -> u32 {
     if stated == 0 { PAGE_SIZE } else { stated.min(max) }
 }
 
-fn converted<T: Into<U>, U>(all: Vec<T>) -> Vec<U> {
+pub(super) fn converted<T: Into<U>, U>(all: Vec<T>) -> Vec<U> {
     all.into_iter().map(Into::into).collect()
 }
 
@@ -256,6 +257,36 @@ impl ConversationService for Agents {
         };
         let forward = |link, it| async { Client::new(link).answer_conversation(it).await };
         self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn say_in_conversation(
+        &self,
+        request: Request<v1::SayInConversationRequest>,
+    ) -> Answer<v1::SayInConversationResponse> {
+        let asked = request.get_ref();
+        let order = Order::Say {
+            conversation: parse_id("conversation", &asked.conversation)?,
+            text: parse_answer(&asked.text)?,
+            request_id: request_id(asked.request_id.clone())?,
+        };
+        let forward = |link, it| async { Client::new(link).say_in_conversation(it).await };
+        self.ask_history(&asked.name, &request, order, empty, forward).await
+    }
+
+    async fn get_conversation_file(
+        &self,
+        request: Request<v1::GetConversationFileRequest>,
+    ) -> Answer<v1::GetConversationFileResponse> {
+        let asked = request.get_ref();
+        let order = Order::File { file: parse_id("file", &asked.file)?, offset: asked.offset };
+        let convert = |reply: Reply| {
+            let data = BASE64_STANDARD.decode(reply.data).map_err(|_| {
+                status(Code::FailedPrecondition, "AGENT_REFUSED", "the runtime sends no file", &[])
+            })?;
+            Ok(v1::GetConversationFileResponse { data, size_bytes: reply.size })
+        };
+        let forward = |link, it| async { Client::new(link).get_conversation_file(it).await };
+        self.ask_history(&asked.name, &request, order, convert, forward).await
     }
 
     async fn hand_back_conversation(

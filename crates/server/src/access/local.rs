@@ -8,9 +8,9 @@ use fleet_ingress::{KeyHolder, Outbound};
 use fleet_proto::{
     host::Addressee,
     v1::{
-        AdmitPersonRequest, ConnectionStart, ExecRequest, ExecResponse, ExecStart,
-        InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest, Member,
-        ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
+        AdmitPersonRequest, Bot, BotTestResult, ConnectionStart, ExecRequest, ExecResponse,
+        ExecStart, InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
+        Member, ResetConfigResponse, SendMessageRequest, SendMessageResponse, Tool, WaitingPerson,
     },
 };
 use fleet_types::{AgentId, HostPort};
@@ -86,6 +86,15 @@ pub trait LocalHost: Send + Sync {
 
     /// Reads or changes the stored conversations of an agent.
     async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status>;
+
+    /// Returns the settings of a bot.
+    fn bot_of(&self, id: &AgentId) -> Option<Bot>;
+
+    /// Brings an agent's next probe forward.
+    fn probe_soon(&self, id: &AgentId);
+
+    /// Runs the tests of a bot.
+    async fn test_bot(&self, id: &AgentId) -> Result<Vec<BotTestResult>, Status>;
 }
 
 #[tonic::async_trait]
@@ -188,5 +197,17 @@ impl LocalHost for Host {
 
     async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status> {
         Host::ask_history(self, id, request).await
+    }
+
+    fn bot_of(&self, id: &AgentId) -> Option<Bot> {
+        Host::bot_of(self, id)
+    }
+
+    fn probe_soon(&self, id: &AgentId) {
+        Host::probe_soon(self, id);
+    }
+
+    async fn test_bot(&self, id: &AgentId) -> Result<Vec<BotTestResult>, Status> {
+        Host::test_bot(self, id).await
     }
 }

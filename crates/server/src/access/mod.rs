@@ -11,11 +11,13 @@
 //!
 //! `chat.rs` decides about the repeats of messages.
 //! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
+//! `bots.rs` is `BotService`.
 //! `conversations.rs` is `ConversationService`, and `activity.rs` counts guests and messages.
 //!
 //! This folder imports no other folder.
 
 mod activity;
+mod bots;
 mod chat;
 mod conversations;
 mod local;
@@ -43,6 +45,7 @@ use fleet_proto::{
         WaitingPerson,
         access_service_client::AccessServiceClient,
         access_service_server::{AccessService, AccessServiceServer},
+        bot_service_server::BotServiceServer,
         conversation_service_server::ConversationServiceServer,
         exec_request, open_connection_request,
     },
@@ -237,6 +240,11 @@ pub fn add_services(listener: &mut RoutesBuilder, agents: &Agents) {
             .accept_compressed(CompressionEncoding::Gzip)
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX),
     );
+    listener.add_service(
+        BotServiceServer::new(agents.clone())
+            .accept_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(limits::MESSAGE_BYTES_MAX),
+    );
     listener.add_service(RouteServiceServer::new(RouteAnswers(agents.routes.clone())));
 }
 
@@ -422,7 +430,7 @@ impl AccessService for Agents {
         if let Some(caller) = extensions.get::<Caller>()
             && matches!(caller.role(), GrantRole::Caller | GrantRole::Owner)
         {
-            set_apart(&mut message, &caller.name(), caller.role());
+            set_apart(&mut message, &caller.name_with_person(), caller.role());
         }
         if hops(headers.as_ref()) > 0 {
             return self.pass_message(&message, &headers).await.map(Response::new);

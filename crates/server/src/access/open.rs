@@ -3,12 +3,14 @@
 use std::net::SocketAddrV4;
 
 use fleet_control::auth::gate::ROUTE_HEADER;
+use fleet_definition::history;
+use fleet_host::bot_tests;
 use fleet_ingress::{Backend, Connection, KeyHolder, Outbound};
 use fleet_proto::{
     host::Addressee,
     resource,
     v1::{
-        ConnectionStart, Member, OpenConnectionRequest, SendMessageRequest,
+        Bot, ConnectionStart, KnowledgePassage, Member, OpenConnectionRequest, SendMessageRequest,
         access_service_client::AccessServiceClient, open_connection_request,
         open_connection_response, send_message_response,
     },
@@ -98,6 +100,34 @@ impl Backend for Agents {
             }
         }
         Err(Status::unavailable("the agent has ended before its reply"))
+    }
+
+    fn bot_of(&self, id: &AgentId) -> Option<Bot> {
+        self.host.bot_of(id)
+    }
+
+    fn note_test_call(&self, conversation: &str, tool: &str) -> bool {
+        bot_tests::note_call(conversation, tool)
+    }
+
+    fn probe_soon(&self, id: &AgentId) {
+        self.host.probe_soon(id);
+    }
+
+    async fn search_knowledge(
+        &self,
+        id: &AgentId,
+        query: &str,
+    ) -> Result<Vec<KnowledgePassage>, Status> {
+        let reply = self.host.ask_history(id, &history::Request::search(query)).await?;
+        Ok(super::conversations::converted(reply.passages))
+    }
+
+    async fn pass_tests(&self, id: &AgentId) -> Result<(), Status> {
+        if self.host.bot_of(id).is_none_or(|it| it.tests.is_empty()) {
+            return Ok(());
+        }
+        bot_tests::verdict(&self.host.test_bot(id).await?).map_err(Status::aborted)
     }
 
     fn holder_of(&self, key: &str) -> Option<KeyHolder> {

@@ -20,7 +20,8 @@ use super::{Finding, or_ok};
 use crate::daemon::check::{check_start, check_surroundings};
 
 /// Programs that must be in the folder of `fleet-cluster`.
-const PROGRAMS: [&str; 4] = ["fleet-guard", "fleet-init", "fleet-launch", "fleet-runner"];
+const PROGRAMS: [&str; 5] =
+    ["fleet-guard", "fleet-init", "fleet-launch", "fleet-runner", "fleet-knowledge"];
 /// Size of the file that proves that a disk can be written, in bytes.
 const PROBE_BYTES: u64 = 1 << 20;
 /// Free space below which a disk gets a warning, in bytes.

@@ -269,4 +269,14 @@ impl LocalHost for ScriptedHost {
         });
         Ok(serde_json::from_value(reply).expect("the reply has the documented form"))
     }
+
+    fn bot_of(&self, _: &AgentId) -> Option<fleet_proto::v1::Bot> {
+        None
+    }
+
+    fn probe_soon(&self, _: &AgentId) {}
+
+    async fn test_bot(&self, id: &AgentId) -> Result<Vec<fleet_proto::v1::BotTestResult>, Status> {
+        self.reach(id).map(|_| Vec::new())
+    }
 }

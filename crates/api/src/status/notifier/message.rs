@@ -1,6 +1,6 @@
 //! Writes a message in the format of its target.
 //!
-//! No message quotes an agent, because the lines of agents may have the words of customers.
+//! No problem quotes an agent, because the lines of agents may have the words of customers.
 
 use fleet_core::model::ToldProblem;
 use fleet_proto::{
@@ -27,6 +27,27 @@ pub(super) struct Message {
     pub(super) cluster: String,
     pub(super) open: Vec<Problem>,
     pub(super) over: Vec<ToldProblem>,
+    pub(super) notes: Vec<Note>,
+}
+
+/// News that is no problem. A message has either notes or problems.
+#[derive(serde::Serialize)]
+pub(super) struct Note {
+    pub(super) reason: &'static str,
+    pub(super) subject: String,
+    /// Tells two notes about one subject apart.
+    pub(super) since: String,
+    pub(super) text: String,
+}
+
+/// Cuts a text to a length in units of UTF-16, in which chat services count.
+pub(super) fn cut(text: &str, units_max: usize) -> String {
+    let mut units = 0;
+    let end = text.char_indices().find(|(_, letter)| {
+        units += letter.len_utf16();
+        units >= units_max
+    });
+    end.map_or_else(|| text.into(), |(at, _)| format!("{}…", &text[..at]))
 }
 
 /// Returns the description of a problem, unless it may quote an agent.
@@ -51,10 +72,14 @@ fn heading<'a>(
 impl Message {
     /// Returns the message without problems, which shows that a target works.
     pub(super) fn test(cluster: String) -> Self {
-        Self { cluster, open: Vec::new(), over: Vec::new() }
+        Self { cluster, open: Vec::new(), over: Vec::new(), notes: Vec::new() }
     }
 
     fn text(&self) -> String {
+        if !self.notes.is_empty() {
+            let texts = Vec::from_iter(self.notes.iter().map(|it| it.text.as_str()));
+            return cut(&texts.join("\n\n"), TEXT_MAX);
+        }
         let open = fold(&self.open, folding_key).into_iter().map(|(problem, others)| {
             let parts = [
                 heading("Problem", &problem.title, others.iter().map(|it| &it.subject)),
@@ -104,19 +129,30 @@ impl Message {
         let identity = |it: &Value| format!("{} {} {}", it["reason"], it["subject"], it["since"]);
         let identities = [&open, &over].map(|list| list.iter().map(identity).collect::<String>());
         // Each test is a message of its own.
-        let salt: u64 = if open.is_empty() && over.is_empty() { rand::random() } else { 0 };
+        let salt: u64 = if open.is_empty() && over.is_empty() && self.notes.is_empty() {
+            rand::random()
+        } else {
+            0
+        };
         // A receiver that drops repeated ids must still hear of a further failure.
         let latest: String =
             self.open.iter().filter_map(|it| it.last_time).map(|it| it.to_string()).collect();
-        let id = const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}{latest}"))[..8]);
-        json!({
+        let notes =
+            String::from_iter(self.notes.iter().flat_map(|it| [it.subject.as_str(), &it.since]));
+        let id =
+            const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}{latest}{notes}"))[..8]);
+        let mut body = json!({
             "id": id,
             "cluster": self.cluster,
             "text": self.text(),
             "open": open,
             "over": over,
             "unlisted": unlisted,
-        })
+        });
+        if !self.notes.is_empty() {
+            body["notes"] = json!(self.notes);
+        }
+        body
     }
 
     /// Returns the body for a target; none for a heartbeat.
@@ -149,7 +185,12 @@ mod tests {
     fn body(kind: Kind, subject: &str, message: &str, count: usize) -> Value {
         let problem =
             Problem { subject: subject.into(), message: message.into(), ..Problem::default() };
-        let message = Message { cluster: "c".into(), open: vec![problem; count], over: Vec::new() };
+        let message = Message {
+            notes: Vec::new(),
+            cluster: "c".into(),
+            open: vec![problem; count],
+            over: Vec::new(),
+        };
         let target = NotifierTarget { kind: kind.into(), ..NotifierTarget::default() };
         serde_json::from_str(&message.body(&target).unwrap()).unwrap()
     }

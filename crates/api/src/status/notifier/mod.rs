@@ -3,6 +3,8 @@
 //! - `news.rs` decides what a target must hear; it is pure.
 //! - `endings.rs` decides whether a problem that has vanished is really over.
 //! - `outages.rs` tells of a time without a majority, meanwhile and afterwards.
+//! - `waiting.rs` tells of guests who wait for a person.
+//! - `results.rs` passes the results of tasks on, also to conversations.
 //! - `message.rs` writes a message in the format of a target.
 //! - `delivery.rs` sends a message, and remembers the result.
 //! - `telling.rs` runs one loop for each notifier.
@@ -12,7 +14,9 @@ mod endings;
 mod message;
 mod news;
 mod outages;
+mod results;
 mod telling;
+mod waiting;
 
 pub use delivery::Deliveries;
 use fleet_control::auth::sealing::{Sealed, hide_target, open_target, seal_target};
@@ -35,8 +39,10 @@ use fleet_proto::{
 };
 use fleet_types::{FleetName, NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
 pub(crate) use outages::watch_majority;
+pub(crate) use results::keep_passing_on;
 pub(crate) use telling::keep_telling;
 use tonic::{Code, Request, Response, Status};
+pub(crate) use waiting::{hears_calls, waits_of};
 
 use self::{delivery::Failure, message::Message};
 use crate::Api;
@@ -108,7 +114,7 @@ impl Api {
     /// Returns a message of this cluster. A message without problems is a test.
     fn message(&self, open: Vec<v1::Problem>, over: Vec<ToldProblem>) -> Message {
         let cluster = self.raft.read(|state| state.cluster().map(|it| it.id.to_string()));
-        Message { cluster: cluster.unwrap_or_default(), open, over }
+        Message { cluster: cluster.unwrap_or_default(), open, over, notes: Vec::new() }
     }
 
     async fn send_test(&self, notifier: &Notifier) -> Result<(), Status> {

@@ -23,6 +23,7 @@ use super::{
     message::Message,
     news::{Editor, News, Patience, start_of},
     outages::Reports,
+    waiting::Heard,
 };
 use crate::Api;
 
@@ -98,15 +99,45 @@ async fn beat(api: &Api, notifier: &Notifier, pause: Duration) -> ! {
     }
 }
 
+/// Stores what a target has heard, and pauses before its next message.
+async fn record(api: &Api, notifier: &Notifier, reports: &Reports, heard: &Heard) {
+    let told = reports
+        .latest
+        .iter()
+        .chain(&notifier.told)
+        .chain(&heard.0)
+        .take(STORED_MAX)
+        .cloned()
+        .collect();
+    let record = RecordTold { name: notifier.name.clone(), salt: notifier.salt.clone(), told };
+    if let Err(status) = api.proposer.submit(Operation::RecordTold(record)).await {
+        tracing::debug!(%status, "the next leader may repeat a notification");
+    }
+    sleep(PAUSE_MIN).await;
+}
+
 async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Timers) -> ! {
     let mut editor = Editor::default();
     let mut reports: Reports = Reports::take_from(&mut notifier);
+    let mut heard = Heard::take_from(&mut notifier);
     let mut endings: Endings = Endings::new(&notifier.told, timers);
     let mut backoff: Backoff = Backoff::default();
     let slowdown = if notifier.fleet.is_some() { FLEET_SLOWDOWN } else { 1 };
     let mut pause: Duration = POLL;
+    let mut looked = Instant::now();
     loop {
-        sleep(pause).await;
+        sleep(POLL).await;
+        if let Some((notes, after)) = api.raft.read(|state| heard.due(api, state, &notifier)) {
+            let message = Message { notes, ..api.message(Vec::new(), Vec::new()) };
+            if backoff.send(api, &notifier, &message).await {
+                heard = after;
+                record(api, &notifier, &reports, &heard).await;
+            }
+        }
+        if looked.elapsed() < pause {
+            continue;
+        }
+        looked = Instant::now();
         let Some(all) = api.board.problems() else {
             // A time in which the leader sees nothing is no time without problems.
             editor = Editor::default();
@@ -138,14 +169,7 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
         reports.latest = outages.last().cloned().or(reports.latest.take());
         // The problems of nodes come first, so that many agents do not push them out.
         notifier.told.sort_by_key(|told| told.subject.contains("/agents/"));
-        let told: Vec<ToldProblem> =
-            reports.latest.iter().chain(&notifier.told).take(STORED_MAX).cloned().collect();
-        let (name, salt) = (notifier.name.clone(), notifier.salt.clone());
-        let record = Operation::RecordTold(RecordTold { name, salt, told });
-        if let Err(status) = api.proposer.submit(record).await {
-            tracing::debug!(%status, "the next leader may repeat a notification");
-        }
-        sleep(PAUSE_MIN).await;
+        record(api, &notifier, &reports, &heard).await;
     }
 }
 

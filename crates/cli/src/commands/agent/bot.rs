@@ -67,6 +67,15 @@ pub struct BotOptions {
     /// Model that turns voice notes into text; '' for none
     #[arg(long, value_name = "ROUTE/MODEL")]
     transcription: Option<String>,
+    /// Let the bot search the files of `knowledge add`
+    #[arg(long, value_name = "BOOL")]
+    knowledge: Option<bool>,
+    /// Let the bot call its owner into a conversation
+    #[arg(long, value_name = "BOOL")]
+    call_person: Option<bool>,
+    /// Text that each guest reads before the first answer; '' for none
+    #[arg(long, value_name = "TEXT")]
+    notice: Option<String>,
 }
 
 /// Options that take settings from a bot.
@@ -162,6 +171,9 @@ impl BotOptions {
         bot.audience = self.audience.map_or(bot.audience, i32::from);
         bot.apology = self.apology.unwrap_or(bot.apology);
         bot.allow.extend(self.allow);
+        bot.knowledge = self.knowledge.unwrap_or(bot.knowledge);
+        bot.call_person = self.call_person.unwrap_or(bot.call_person);
+        bot.notice = self.notice.unwrap_or(bot.notice);
         bot.time_zone = self.time_zone.unwrap_or(bot.time_zone);
         bot.history_tokens = self.history_tokens.unwrap_or(bot.history_tokens);
         bot.transcription = self.transcription.unwrap_or(bot.transcription);
@@ -218,7 +230,10 @@ pub fn lines(bot: &Bot) -> String {
         ("apology", beginning(bot.apology_in_force())),
         ("time_zone", bot.time_zone.clone()),
         ("transcription", bot.transcription.clone()),
+        ("notice", beginning(&bot.notice)),
+        ("tools", Vec::from_iter(bot.node_tools()).join(", ")),
     ];
+    facts.extend(bot.tests.iter().map(|it| ("test", beginning(&it.message))));
     if bot.history_tokens > 0 {
         facts.push(("history_tokens", bot.history_tokens.to_string()));
     }

@@ -5,6 +5,7 @@
 
 pub mod awaited;
 mod bot;
+mod bot_tests;
 mod change;
 mod channels;
 mod condition;
@@ -154,6 +155,11 @@ pub enum Agent {
     /// Example: `fleet-cluster agent tools shop/support sessions_list '{}'`
     #[command(alias = "tool")]
     Tools(send::Tools),
+    /// Ask a bot the questions of its tests; exits with 1 if one fails
+    Test {
+        /// The bot, as FLEET/AGENT
+        agent: String,
+    },
     /// Connect a port of this machine to a port of an agent
     ///
     /// Prints the local address. Other programs of this machine can then talk to the agent,
@@ -312,6 +318,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::EditBot(args) => edit_bot::run(global, &client, *args).await?,
         Agent::ResetConfig { agent } => reset_config::run(global, &client, &agent).await?,
         Agent::Send(args) => send::send(global, &client, args).await?,
+        Agent::Test { agent } => bot_tests::run(global, &client, &agent).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,
         Agent::Connect(args) => connect::run(&client, args).await?,
         Agent::Explain { agent } => explain(global, &client, &agent).await?,

@@ -8,6 +8,7 @@ mod result;
 pub mod show;
 mod steer;
 mod submit;
+pub mod tell;
 pub mod wait;
 
 use std::process::ExitCode;

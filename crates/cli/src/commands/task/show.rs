@@ -201,6 +201,8 @@ pub(super) fn sheet(task: &Task) -> String {
     let mut lines = vec![
         ("task", shortened(&task.name)),
         ("title", task.title.clone()),
+        ("tell", super::tell::words(task.tell.as_ref())),
+        ("told", super::tell::progress(task)),
         ("agent", recipient(task)),
         ("state", state(task)),
         ("message", task.state_message.clone()),

@@ -91,6 +91,8 @@ pub struct Submit {
     /// Title in lists, which viewers see, too [default: the prompt's beginning, for its readers]
     #[arg(long, value_name = "TEXT")]
     title: Option<String>,
+    #[command(flatten)]
+    tell: super::tell::TellOptions,
     /// Waiting tasks with a higher number begin first, from -100 to 100 [default: 0]
     #[arg(long, allow_negative_numbers = true, value_name = "NUMBER")]
     priority: Option<i32>,
@@ -176,6 +178,7 @@ impl Submit {
             attempt_timeout: self.attempt_timeout,
             ttl: self.deadline,
             title: self.title.clone().unwrap_or_default(),
+            tell: self.tell.place(),
             priority: self.priority.unwrap_or_default(),
             clean_workspace: self.clean_workspace,
             result_ttl: self.keep_result,
@@ -186,6 +189,7 @@ impl Submit {
 
 /// Refuses options that a leader of an earlier release would ignore.
 async fn check_leader(client: &Client, request: &SubmitTaskRequest) -> Result<()> {
+    fleet_manifest::older_leader::require_tell(client, request.tell.as_ref()).await?;
     let SubmitTaskRequest { title, priority, clean_workspace, result_ttl, parent, .. } = request;
     if title.is_empty() && *priority == 0 && !clean_workspace && result_ttl.is_none() {
         return Ok(());

@@ -11,7 +11,7 @@ use fleet_types::{
 use super::queue::Queues;
 use super::texts::{TextIndex, needed_by};
 use crate::{
-    model::{Task, TaskState},
+    model::{Task, TaskState, Told},
     state::{holdings::Holdings, tables::Tables},
 };
 
@@ -46,6 +46,8 @@ pub(in crate::state) struct TaskIndex {
     pub(super) cascading: BTreeSet<TaskId>,
     /// Failed tasks, by their fleet and the time of their end.
     pub(super) failed: BTreeSet<(FleetName, Timestamp, TaskId)>,
+    /// Tasks whose results have not reached their places, by the times of their ends.
+    pub(super) undelivered: BTreeSet<(Timestamp, TaskId)>,
     pub(super) texts: TextIndex,
 }
 
@@ -105,6 +107,9 @@ impl TaskIndex {
         }
         if let Some(attempt) = task.attempt {
             toggle(&mut self.attempted, (agent.clone(), attempt.revision, *id), is_added);
+        }
+        if task.is_untold() || matches!(task.told.as_deref(), Some(Told::Failed(_))) {
+            toggle(&mut self.undelivered, (task.ended, *id), is_added);
         }
         if task.is_cascading {
             toggle(&mut self.cascading, *id, is_added);

@@ -166,6 +166,12 @@ impl State {
         tasks.find(|task| matches!(task.state, TaskState::Failed | TaskState::Cancelled))
     }
 
+    /// Returns the tasks whose results still wait for their places or have missed them, the oldest
+    /// first.
+    pub fn undelivered_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.task_index.undelivered.iter().filter_map(|(_, id)| self.task(*id))
+    }
+
     /// Returns the failed tasks of a fleet that have ended since a time, the oldest first.
     pub fn failed_tasks(
         &self,

@@ -1,6 +1,6 @@
 //! Conversions of the settings of bots to and from their stored form.
 
-use fleet_core::model::{Bot, BotChannel};
+use fleet_core::model::{Bot, BotChannel, BotTest, BotTools};
 
 use super::{Result, get_audience, parse, put_audience};
 use crate::{convert::bots::secret_text, storage as wire};
@@ -15,6 +15,16 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         me: it.me.clone(),
         invited: it.invited.clone(),
     };
+    let tools = |(name, it): &(String, BotTools)| {
+        (name.clone(), wire::BotTools { route: it.route.to_string(), tools: it.tools.clone() })
+    };
+    let test = |BotTest { message, contains, lacks, calls, never_calls }| wire::BotTest {
+        message,
+        contains,
+        lacks,
+        calls,
+        never_calls,
+    };
     wire::Bot {
         persona: bot.persona.clone(),
         skills: bot.skills.clone(),
@@ -24,6 +34,11 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         time_zone: bot.time_zone.clone(),
         history_tokens: bot.history_tokens,
         transcription: bot.transcription.clone(),
+        tools: bot.tools.iter().map(tools).collect(),
+        knowledge: bot.knowledge,
+        call_person: bot.call_person,
+        notice: bot.notice.clone(),
+        tests: bot.tests.iter().cloned().map(test).collect(),
         guest_messages_per_day: bot.guest_messages_per_day,
         forget_after_s: bot.forget_after_s,
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel(it))).collect(),
@@ -45,6 +60,16 @@ fn get_channel(channel: wire::BotChannel) -> Result<BotChannel> {
 
 pub(super) fn get_bot(bot: wire::Bot) -> Result<Bot> {
     let channels = bot.channels.into_iter().map(|(name, it)| Ok((name, get_channel(it)?)));
+    let tools = |(name, wire::BotTools { route, tools })| {
+        Ok((name, BotTools { route: parse("route", &route)?, tools }))
+    };
+    let test = |wire::BotTest { message, contains, lacks, calls, never_calls }| BotTest {
+        message,
+        contains,
+        lacks,
+        calls,
+        never_calls,
+    };
     Ok(Bot {
         persona: bot.persona,
         skills: bot.skills,
@@ -54,6 +79,11 @@ pub(super) fn get_bot(bot: wire::Bot) -> Result<Bot> {
         time_zone: bot.time_zone,
         history_tokens: bot.history_tokens,
         transcription: bot.transcription,
+        tools: bot.tools.into_iter().map(tools).collect::<Result<_>>()?,
+        knowledge: bot.knowledge,
+        call_person: bot.call_person,
+        notice: bot.notice,
+        tests: bot.tests.into_iter().map(test).collect(),
         guest_messages_per_day: bot.guest_messages_per_day,
         forget_after_s: bot.forget_after_s,
         channels: channels.collect::<Result<_>>()?,

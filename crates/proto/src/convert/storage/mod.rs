@@ -24,6 +24,7 @@ mod route_options;
 mod secret_commands;
 mod site;
 mod tasks;
+mod tell;
 mod usage;
 mod webhooks;
 mod writes;

@@ -12,6 +12,7 @@ use fleet_types::{Epoch, FleetName, Generation, NodeId, Revision, TaskId, Timest
 use super::{
     Result, get_attempt_end, get_task_reason, get_task_state, need, parse, put_attempt_end,
     put_task_reason, put_task_state,
+    tell::{get_tell, get_told, put_tell, put_told},
 };
 use crate::storage as wire;
 
@@ -56,6 +57,7 @@ fn put_terms(terms: &TaskTerms) -> wire::TaskTerms {
         at_once: terms.at_once,
         failures_max: terms.failures_max,
         states_default_failures: terms.states_default_failures,
+        tell: terms.tell.as_deref().map(put_tell),
         attempt_ms: terms.attempt_ms,
         lifetime_ms: terms.lifetime_ms,
     }
@@ -82,6 +84,7 @@ fn get_terms(terms: Option<wire::TaskTerms>) -> Result<TaskTerms> {
         at_once: terms.at_once,
         failures_max: terms.failures_max,
         states_default_failures: terms.states_default_failures,
+        tell: terms.tell.map(get_tell).transpose()?,
         attempt_ms: terms.attempt_ms,
         lifetime_ms: terms.lifetime_ms,
     })
@@ -145,6 +148,7 @@ pub(super) fn put_task(task: &Task) -> wire::TaskRecord {
         delegation,
         descendants: task.descendants,
         is_cascading: task.is_cascading,
+        told: task.told.as_deref().map(put_told),
         state: put_task_state(task.state),
         reason: task.reason.map_or(0, put_task_reason),
         cancel_reason: task.cancel_reason.map_or(0, put_task_reason),
@@ -193,6 +197,7 @@ pub(super) fn get_task(task: wire::TaskRecord) -> Result<Task> {
         delegation: task.delegation.map(delegation).transpose()?,
         descendants: task.descendants,
         is_cascading: task.is_cascading,
+        told: task.told.map(get_told).map(Box::new),
         state: get_task_state(task.state)?,
         reason: reason(task.reason)?,
         cancel_reason: reason(task.cancel_reason)?,
@@ -241,6 +246,7 @@ fn put_schedule_terms(terms: &ScheduleTerms) -> wire::ScheduleTerms {
         sealed,
         session,
         allows_overlap,
+        tell,
         catch_up_ms,
         failures_max,
         attempt_ms,
@@ -253,6 +259,7 @@ fn put_schedule_terms(terms: &ScheduleTerms) -> wire::ScheduleTerms {
         sealed,
         session,
         allows_overlap,
+        tell: tell.as_deref().map(put_tell),
         catch_up_ms,
         failures_max,
         attempt_ms,
@@ -268,6 +275,7 @@ fn get_schedule_terms(terms: Option<wire::ScheduleTerms>) -> Result<ScheduleTerm
         sealed,
         session,
         allows_overlap,
+        tell,
         catch_up_ms,
         failures_max,
         attempt_ms,
@@ -280,6 +288,7 @@ fn get_schedule_terms(terms: Option<wire::ScheduleTerms>) -> Result<ScheduleTerm
         sealed,
         session,
         allows_overlap,
+        tell: tell.map(get_tell).transpose()?,
         catch_up_ms,
         failures_max,
         attempt_ms,

@@ -139,7 +139,7 @@ async fn ask_model(
             ensure!(!names.is_empty(), "the provider lists no models: write the name of one");
             bail!("models: {}", names.join(", "));
         }
-        let trial = provider.try_model(key, name).await;
+        let trial = provider.try_model(key, name, false).await;
         ensure!(matches!(trial.state(), State::Answered | State::KeyRefused), trial.message);
         Ok((name.to_owned(), trial))
     };
@@ -178,7 +178,12 @@ async fn ask_key_and_model(
                 );
             }
             let transcriber = provider::transcriber(&models);
-            return Ok(Model { provider, key, name, context_tokens, transcriber });
+            let takes_tools =
+                provider.try_model(&key, &name, true).await.state() == State::Answered;
+            if !takes_tools {
+                eprintln!("  {name} has refused a tool, so the bot will not call a person");
+            }
+            return Ok(Model { provider, key, name, context_tokens, transcriber, takes_tools });
         }
         ensure!(may_ask, "{}: {}", KEY.option, trial.message);
         eprintln!("  {}", trial.message);

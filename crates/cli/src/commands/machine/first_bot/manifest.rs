@@ -51,6 +51,7 @@ pub struct Model {
     pub context_tokens: Option<u64>,
     /// The provider's model for voice notes.
     pub transcriber: Option<&'static str>,
+    pub takes_tools: bool,
 }
 
 /// The checked answers.
@@ -73,7 +74,7 @@ impl Answers {
 
 /// Returns the manifest. Fails if a secret was pasted into another answer.
 pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
-    let Model { provider, key, name, context_tokens, transcriber } = &answers.model;
+    let Model { provider, key, name, context_tokens, transcriber, takes_tools } = &answers.model;
     let mut route = json!({"api": provider.api, "url": provider.url});
     if !key.is_empty() {
         route["secret"] = provider.secret_name().into();
@@ -91,6 +92,9 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
     let history = if has_guests { GUEST_HISTORY_TOKENS } else { OWNER_HISTORY_TOKENS };
     let room = context_tokens.filter(|it| *it >= 1_000).map_or(history, |it| it / 2);
     agent["bot"]["history_tokens"] = history.min(room).into();
+    if has_guests && *takes_tools {
+        agent["bot"]["call_person"] = true.into();
+    }
     if let Some(model) = transcriber {
         agent["bot"]["transcription"] = format!("main/{model}").into();
     }

@@ -152,7 +152,7 @@ impl Provider {
     }
 
     /// Lets a model write a few tokens, by the code that carries the calls of a route.
-    pub async fn try_model(&self, key: &str, model: &str) -> ModelTrial {
+    pub async fn try_model(&self, key: &str, model: &str, has_tools: bool) -> ModelTrial {
         let api = if self.api == ANTHROPIC { Api::Anthropic } else { Api::Openai };
         let route = ModelRoute {
             api: api.into(),
@@ -160,7 +160,7 @@ impl Provider {
             headers: self.route_headers(),
             ..ModelRoute::default()
         };
-        fleet_server::try_model(&route, key, model).await
+        fleet_server::try_model(&route, key, model, has_tools).await
     }
 }
 

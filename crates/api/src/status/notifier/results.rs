@@ -1,0 +1,204 @@
+//! Passes the results of tasks on to conversations and notifiers.
+//!
+//! The leader records the end after the place has the result. A new leader may therefore repeat a
+//! message to a notifier. A bot drops the repeat, because the task's id is its request id.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use fleet_client::connect_node;
+use fleet_control::{
+    auth::{
+        caller::Caller,
+        gate::HOPS_HEADER,
+        sealing::{open_target, open_text},
+    },
+    leader::driver::whenever_leading,
+};
+use fleet_core::{
+    Operation, Rejection, State,
+    commands::EndTelling,
+    model::{GrantRole, Notifier, Task, Tell, TextKey, Told},
+    rules::RULES_OF_SUPPORT,
+};
+use fleet_proto::{
+    convert::{api::timestamp, tell},
+    error::{from_rejection, reason},
+    resource,
+    v1::{self, conversation_service_client::ConversationServiceClient, notifier::Kind},
+};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, FleetName, NotifierName};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Request, Status, metadata::MetadataValue};
+
+use super::{
+    message::{Message, Note, cut},
+    telling::POLL,
+};
+use crate::Api;
+
+const SAY: &str = "/fleet.v1.ConversationService/SayInConversation";
+/// The result with which a task says nothing.
+const NOTHING: &str = "NOTHING";
+const TEXT_MAX: usize = 4_000;
+/// Time after the end of a task for which its result is tried, in milliseconds.
+const PATIENCE_MS: u64 = 3_600_000;
+const ATTEMPT_MAX: Duration = Duration::from_secs(180);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The cause of a failed attempt. Owners read it, so it names no node.
+enum Miss {
+    Passing(String),
+    Final(&'static str),
+}
+
+impl Api {
+    /// Returns whether a notifier takes texts, which a heartbeat does not.
+    pub(crate) fn takes_texts(&self, notifier: &Notifier) -> bool {
+        open_target(&self.secrets.sealing, notifier).is_some_and(|it| it.kind() != Kind::Heartbeat)
+    }
+
+    fn notifier_for(&self, name: &NotifierName, fleet: &FleetName) -> Option<Notifier> {
+        let found = self.raft.read(|state| state.notifiers().get(name).cloned());
+        found.filter(|it| it.fleet.iter().all(|own| own == fleet) && self.takes_texts(it))
+    }
+
+    /// Reads the place for a result, and checks that the caller may write there.
+    pub(crate) fn parse_tell(
+        &self,
+        caller: &Caller,
+        fleet: &FleetName,
+        field: &str,
+        stated: Option<&v1::Tell>,
+    ) -> Result<Option<Box<Tell>>, Status> {
+        let Some(stated) = stated else { return Ok(None) };
+        caller.check_role_for(SAY)?;
+        self.check_node_rules(RULES_OF_SUPPORT)?;
+        let place = tell::parse(field, stated)?;
+        let is_open = |it: Notifier| it.fleet.is_some() || caller.role() == GrantRole::Admin;
+        if let Tell::Notifier(name) = &place
+            && !self.notifier_for(name, fleet).is_some_and(is_open)
+        {
+            return Err(from_rejection(&Rejection::NotifierUnknown(name.clone())));
+        }
+        Ok(Some(Box::new(place)))
+    }
+
+    async fn say(&self, bot: &AgentId, message: v1::SayInConversationRequest) -> Result<(), Miss> {
+        let away = || Miss::Passing("the bot does not run, or is busy in this conversation".into());
+        let find = |state: &State| {
+            let agent = state.agent(bot).ok_or(Miss::Final("there is no such bot"))?;
+            let node = agent.placement.as_ref().and_then(|it| state.nodes().get(&it.node));
+            node.map(|it| (it.id, it.address.api.clone())).ok_or_else(away)
+        };
+        let (node, address) = self.raft.read(find)?;
+        let link = connect_node(&self.identity, node, &address).map_err(|_| away())?;
+        let mut request = Request::new(message);
+        request.metadata_mut().insert(HOPS_HEADER, MetadataValue::from_static("1"));
+        let said =
+            timeout(ATTEMPT_MAX, ConversationServiceClient::new(link).say_in_conversation(request))
+                .await;
+        said.map_err(|_| away())?.map(drop).map_err(|error| match reason(&error).as_deref() {
+            Some("CONVERSATION_NOT_FOUND") => Miss::Final("the bot has no such conversation"),
+            Some("NOT_SUPPORTED") => {
+                Miss::Final("the guest is blocked, or the agent cannot write there")
+            }
+            _ => away(),
+        })
+    }
+
+    async fn pass_on(&self, task: &Task) -> Result<Told, Miss> {
+        let fleet = &task.agent.fleet;
+        let read = |state: &State| {
+            open_text(
+                &self.secrets.sealing,
+                fleet,
+                &state.task_text(TextKey::Result(task.id))?.sealed,
+            )
+        };
+        let result = self.raft.read(read).ok_or(Miss::Final("the result has expired"))?;
+        let text = result.trim();
+        let is_silent = text.is_empty() || text.trim_matches(['*', '`', '"', '.']) == NOTHING;
+        match task.terms.tell.as_deref().filter(|_| !is_silent) {
+            None => return Ok(Told::Nothing),
+            Some(Tell::Conversation { bot, id }) => {
+                let bot = AgentId {
+                    fleet: fleet.clone(),
+                    agent: bot.as_ref().unwrap_or(&task.agent.agent).clone(),
+                };
+                let message = v1::SayInConversationRequest {
+                    name: resource::agent(&bot),
+                    conversation: id.clone(),
+                    text: cut(text, TEXT_MAX),
+                    request_id: format!("task-{}-{}", task.id, task.serial),
+                };
+                self.say(&bot, message).await?;
+            }
+            Some(Tell::Notifier(name)) => {
+                let notifier = self
+                    .notifier_for(name, fleet)
+                    .ok_or(Miss::Final("there is no such notifier"))?;
+                let note = Note {
+                    reason: "TASK_RESULT",
+                    subject: resource::task(fleet, task.id),
+                    since: timestamp(task.ended).to_string(),
+                    text: format!("{}: {text}", task.agent),
+                };
+                let message = Message { notes: vec![note], ..self.message(Vec::new(), Vec::new()) };
+                let sent = self.deliveries.send(&self.secrets.sealing, &notifier, &message).await;
+                sent.map_err(|it| Miss::Passing(it.why))?;
+            }
+        }
+        Ok(Told::Sent)
+    }
+}
+
+async fn finish(api: Arc<Api>, task: Task) {
+    let mut pause = POLL;
+    let told = loop {
+        match api.pass_on(&task).await {
+            Ok(told) => break told,
+            Err(Miss::Final(why)) => break Told::Failed(why.into()),
+            Err(Miss::Passing(why)) if clock::now() > task.ended.plus_ms(PATIENCE_MS) => {
+                break Told::Failed(why);
+            }
+            Err(Miss::Passing(_)) => sleep(pause).await,
+        }
+        pause = PAUSE_MAX.min(2 * pause);
+    };
+    let end = Operation::EndTelling(EndTelling { task: task.id, told });
+    while api.proposer.submit(end.clone()).await.is_err() {
+        sleep(POLL).await;
+    }
+}
+
+/// Sends one result at a time to each bot and each notifier, so that results keep their order.
+async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
+    let mut running: BTreeMap<(FleetName, String), AbortOnDropHandle<()>> = BTreeMap::new();
+    // A current board shows that this leader has applied what earlier leaders have sent.
+    while api.board.status().is_none_or(|it| it.term != term) {
+        sleep(POLL).await;
+    }
+    loop {
+        running.retain(|_, it| !it.is_finished());
+        api.raft.read(|state| {
+            for task in state.undelivered_tasks().filter(|it| it.is_untold()) {
+                let place = match task.terms.tell.as_deref() {
+                    Some(Tell::Notifier(name)) => format!("notifiers/{name}"),
+                    Some(Tell::Conversation { bot: Some(bot), .. }) => bot.to_string(),
+                    _ => task.agent.agent.to_string(),
+                };
+                let start =
+                    || AbortOnDropHandle::new(tokio::spawn(finish(api.clone(), task.clone())));
+                running.entry((task.agent.fleet.clone(), place)).or_insert_with(start);
+            }
+        });
+        sleep(POLL).await;
+    }
+}
+
+/// Passes results on whenever this node leads. Never returns.
+pub(crate) async fn keep_passing_on(api: Arc<Api>) {
+    whenever_leading(&api.raft, |term| pass_on_in_term(&api, term)).await;
+}

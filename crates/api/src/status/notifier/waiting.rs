@@ -1,0 +1,98 @@
+//! Tells a notifier at once of each guest who begins to wait for a person.
+//!
+//! A bot keeps the times of these waits in its HOME, and the log has the latest time that a target
+//! has heard. So the loss of a node, or of the leader, loses no call.
+
+use fleet_core::{
+    Agent, State,
+    model::{Notifier, ToldProblem},
+};
+use fleet_proto::{convert::api::timestamp, resource};
+use fleet_types::{FleetName, Timestamp};
+
+use super::{message::Note, news::time_of};
+use crate::Api;
+
+const REASON: &str = "GUESTS_WAITING";
+/// Most bots in one message, so that a chat service cuts none off.
+const BOTS_MAX: usize = 5;
+
+/// Returns the number of a bot's waiting guests, and the beginning of the latest wait.
+pub(crate) fn waits_of(api: &Api, agent: &Agent) -> Option<(u64, Timestamp)> {
+    agent.spec.bot.as_ref().filter(|it| it.call_person)?;
+    api.observed.report_on(agent, |report| {
+        let all = report.channels.iter().flat_map(|it| &it.delivery);
+        let latest = all.clone().filter_map(|it| it.wait_time).map(time_of).max()?;
+        Some((all.map(|it| u64::from(it.waiting_guests)).sum(), latest))
+    })?
+}
+
+/// Returns whether a notifier hears of a fleet's guests. Those of the cluster stand in for a fleet
+/// that has none.
+pub(crate) fn hears_calls(state: &State, notifier: &Notifier, fleet: &FleetName) -> bool {
+    notifier
+        .fleet
+        .as_ref()
+        .map_or_else(|| state.notifiers_of(Some(fleet)).next().is_none(), |it| it == fleet)
+}
+
+/// The latest wait of each bot that one target has heard of.
+pub(super) struct Heard(pub(super) Vec<ToldProblem>);
+
+impl Heard {
+    /// Takes these waits out of the told problems of a notifier.
+    pub(super) fn take_from(notifier: &mut Notifier) -> Self {
+        Self(notifier.told.extract_if(.., |it| it.reason == REASON).collect())
+    }
+
+    /// Returns the news, and what the target has heard once it has them.
+    pub(super) fn due(
+        &self,
+        api: &Api,
+        state: &State,
+        notifier: &Notifier,
+    ) -> Option<(Vec<Note>, Self)> {
+        let agents: Box<dyn Iterator<Item = &Agent>> = match &notifier.fleet {
+            Some(fleet) => Box::new(state.fleet_agents(fleet)),
+            None => Box::new(state.agents().values().map(std::borrow::Borrow::borrow)),
+        };
+        let mut notes = Vec::new();
+        let mut told = Vec::new();
+        for (agent, (count, since)) in agents.filter_map(|it| Some((it, waits_of(api, it)?))) {
+            let subject = resource::agent(&agent.id);
+            let is_known = self.0.iter().any(|it| it.subject == subject && it.since >= since);
+            if is_known || notes.len() == BOTS_MAX || !hears_calls(state, notifier, &agent.id.fleet)
+            {
+                continue;
+            }
+            let place = match api.domain_host(state) {
+                Some(host) => format!("https://{host}/#{subject}/chats"),
+                None => "The bot's conversations show who.".into(),
+            };
+            let guests =
+                if count == 1 { "A guest waits".into() } else { format!("{count} guests wait") };
+            let text = format!("{guests} for a person at {}.\n{place}", agent.id);
+            notes.push(Note {
+                reason: REASON,
+                subject: subject.clone(),
+                since: timestamp(since).to_string(),
+                text,
+            });
+            told.push(ToldProblem {
+                reason: REASON.into(),
+                subject,
+                title: String::new(),
+                since,
+                told: since,
+            });
+        }
+        notes.first()?;
+        let lasts = |old: &&ToldProblem| {
+            notes.iter().all(|it| it.subject != old.subject)
+                && resource::parse_agent("subject", &old.subject)
+                    .is_ok_and(|id| state.agent(&id).is_some())
+        };
+        told.extend(self.0.iter().filter(lasts).cloned());
+        Some((notes, Self(told)))
+    }
+}

@@ -1,0 +1,184 @@
+//! Asks a bot the questions of its tests, each in a conversation of its own.
+//!
+//! The name of such a conversation shows that it is a test. So no tool writes for it, even if the
+//! turn goes on after a restart of the daemon or on another node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use fleet_definition::{
+    conversation::Conversation, definition::Definition, masking::quote, template::Variables,
+};
+use fleet_proto::{
+    host::Assignment,
+    v1::{BotTest, BotTestResult},
+};
+use fleet_types::limits::BOT_TESTS_SECONDS_MAX;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::exchange::{LoggedIn, Unanswered, as_text};
+
+/// Beginning of the names of conversations that guests and owners do not see.
+pub(super) const TEST_SESSION: &str = "fleet-cluster-test";
+/// The same for runtimes that need a UUID: the beginning of that of [`TEST_SESSION`].
+const TEST_UUID: &str = "6be83ac6-2044-4b68-87ae";
+/// Pause before a message is sent again to an agent that has not taken it.
+const PAUSE: Duration = Duration::from_secs(2);
+/// Longest work of an agent on a message, in seconds.
+const TURN_SECONDS_MAX: u64 = 3_600;
+
+type Calls = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the tools that the running tests have called, by the last part of their conversations.
+fn calls() -> MutexGuard<'static, Calls> {
+    static CALLS: Mutex<Calls> = Mutex::new(BTreeMap::new());
+    CALLS.lock().expect("no holder panics")
+}
+
+/// Records the calls of one test until it is dropped.
+struct Recording(String);
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        calls().remove(&self.0);
+    }
+}
+
+/// Returns whether a conversation is a test, and then records the call of a tool.
+pub fn note_call(conversation: &str, tool: &str) -> bool {
+    let name = conversation.rsplit(':').next().unwrap_or_default();
+    if let Some(recorded) = calls().get_mut(name.rsplit('-').next().unwrap_or_default()) {
+        recorded.insert(tool.into());
+    }
+    name.starts_with(TEST_SESSION) || name.starts_with(TEST_UUID)
+}
+
+/// Sends a message until the agent takes it, and returns the reply.
+pub(super) async fn ask(
+    conversation: &Conversation,
+    variables: Variables,
+) -> Result<String, String> {
+    let exchange = conversation.message.as_ref().ok_or("its runtime takes no messages")?;
+    let variables =
+        variables.with_json("log", false.into()).with_number("seconds_max", TURN_SECONDS_MAX);
+    loop {
+        let variables = variables.clone().with("request", format!("{:x}", rand::random::<u128>()));
+        if let Ok(logged_in) = LoggedIn::new(conversation, exchange, &variables).await {
+            match logged_in.run(|_| async {}).await {
+                Ok(texts) => return Ok(Vec::from_iter(texts.iter().map(as_text)).join(" ")),
+                Err(Unanswered::NotNow(_)) => {}
+                Err(Unanswered::Lost(why) | Unanswered::Refused(why)) => return Err(why),
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns the unmet demands of a test.
+fn judge(test: &BotTest, reply: &str, called: &BTreeSet<String>) -> Vec<String> {
+    // Models write no-break spaces before a currency, and stars around a price.
+    let plain = |text: &str| {
+        Vec::from_iter(text.replace('*', "").split_whitespace()).join(" ").to_lowercase()
+    };
+    let reply = plain(reply);
+    let has = |words: &&String| reply.contains(&plain(words));
+    let was_called = |tool: &&String| called.contains(*tool);
+    let mut unmet = Vec::new();
+    unmet.extend(
+        test.contains.iter().filter(|it| !has(it)).map(|it| format!("the answer lacks {it:?}")),
+    );
+    unmet.extend(test.lacks.iter().filter(has).map(|it| format!("the answer has {it:?}")));
+    unmet.extend(
+        test.calls
+            .iter()
+            .filter(|it| !was_called(it))
+            .map(|it| format!("the bot does not call {it}")),
+    );
+    unmet
+        .extend(test.never_calls.iter().filter(was_called).map(|it| format!("the bot calls {it}")));
+    unmet
+}
+
+/// Returns a result for each test of a bot, and none for other agents.
+pub(crate) async fn run(
+    assignment: &Assignment,
+    definition: &Definition,
+    variables: &Variables,
+) -> Vec<BotTestResult> {
+    let bot = assignment.spec.as_ref().and_then(|it| it.bot.as_ref());
+    let Some((bot, conversation)) = bot.zip(definition.conversation.as_ref()) else {
+        return Vec::new();
+    };
+    let end = Instant::now() + Duration::from_secs(BOT_TESTS_SECONDS_MAX);
+    let mut results = Vec::new();
+    for test in &bot.tests {
+        let id = format!("{:012x}", rand::random::<u64>() >> 16);
+        let _recording = Recording(id.clone());
+        calls().insert(id.clone(), BTreeSet::new());
+        let variables = variables
+            .clone()
+            .with("text", &test.message)
+            .with("to", "")
+            .with("session", format!("{TEST_SESSION}-{id}"))
+            .with("session_uuid", format!("{TEST_UUID}-{id}"));
+        let late = |_| Err(format!("all tests together may take {BOT_TESTS_SECONDS_MAX} s"));
+        let reply = timeout_at(end, ask(conversation, variables)).await.unwrap_or_else(late);
+        let called = calls().remove(&id).unwrap_or_default();
+        let failure = match reply.as_deref().map(str::trim) {
+            Err(why) => format!("the bot gives no answer: {}", quote(why, assignment)),
+            Ok(text) if text.is_empty() || text == bot.apology_in_force().trim() => {
+                "the bot gives no answer".into()
+            }
+            Ok(text) => judge(test, text, &called).join(", and "),
+        };
+        let reply = quote(&reply.unwrap_or_default(), assignment);
+        results.push(BotTestResult {
+            message: test.message.clone(),
+            reply,
+            calls: called.into_iter().collect(),
+            failure,
+        });
+    }
+    results
+}
+
+/// Judges all tests of a bot.
+///
+/// # Errors
+/// Describes the first test that has failed.
+pub fn verdict(results: &[BotTestResult]) -> Result<(), String> {
+    match results.iter().find(|it| !it.failure.is_empty()) {
+        Some(it) => Err(format!("its test \"{:.60}\" fails: {:.200}", it.message, it.failure)),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_demand_can_fail() {
+        let test = BotTest {
+            contains: vec!["3 €".into()],
+            lacks: vec!["free".into()],
+            calls: vec!["find".into()],
+            never_calls: vec!["book".into()],
+            ..BotTest::default()
+        };
+        assert!(judge(&test, "**3**\u{a0}€", &["find".into()].into()).is_empty());
+        assert_eq!(judge(&test, "Free!", &["book".into()].into()).len(), 4);
+    }
+
+    #[test]
+    fn the_trials_of_both_gateways_count_as_tests() {
+        let names = Variables::default().with_session(TEST_SESSION);
+        for key in ["websocket:{session_uuid}", "agent:main:{session}"] {
+            assert!(note_call(&names.fill(key).unwrap(), "book"));
+        }
+        assert!(!note_call("telegram:4711", "book"));
+    }
+}

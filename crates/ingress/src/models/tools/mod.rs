@@ -1,0 +1,259 @@
+//! Carries out the tools of bots, as an MCP server without sessions.
+//!
+//! # Problem
+//! A shop's server sees only what a model writes, so it cannot tell who asks. And after the loss of
+//! a node, a bot runs its turn again, which could book twice.
+//!
+//! # Choice
+//! The gateway overwrites the argument `_fleet` with conversation, guest and message. The node
+//! moves these into headers, and calls the server (`client.rs`) whose list it knows (`catalog.rs`).
+//!
+//! # Guarantees
+//! - Only the tools in the bot's definition are called, and a test calls none that writes.
+//! - A call that writes leaves after HOME's copy has its message, unless no copy is possible. So a
+//!   repeat with the same arguments has the same `Idempotency-Key`.
+//! - The log has no argument, no result and no id of a guest.
+
+mod catalog;
+mod client;
+
+use std::time::Duration;
+
+use fleet_proto::{
+    convert::bot_tools::{CALL_PERSON, SEARCH_KNOWLEDGE, name_for_model},
+    v1::Bot,
+};
+use fleet_types::AgentId;
+use http::{HeaderMap, Method, Response, StatusCode, header::CONTENT_TYPE, request::Parts};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+
+pub(super) use self::catalog::Catalogs;
+use super::{
+    Body, Entry,
+    answer::{JSON, Refusal, whole},
+    formats::shown_keys,
+};
+
+pub(super) const PATH: &str = "/bot/mcp";
+/// The headers that tell a server who calls.
+pub(super) const CALLER_HEADERS: [&str; 3] = ["fleet-bot", "fleet-guest", "fleet-message"];
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
+const REQUEST_BYTES_MAX: usize = 512 << 10;
+/// With the wait for the copy, a call ends before the 60 s after which OpenClaw gives up.
+const CALL_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The gateway's word on who asks. A task and a chat through the cluster have no guest.
+#[derive(Deserialize)]
+struct Stamp {
+    conversation: String,
+    guest: String,
+    message: String,
+}
+
+/// One call of a tool. It logs itself when dropped, so that hanging up hides no call.
+struct Call<'a> {
+    agent: &'a AgentId,
+    /// The agent's key.
+    key: &'a str,
+    tool: &'a str,
+    stamp: Stamp,
+    arguments: Value,
+    is_test: bool,
+    outcome: &'static str,
+    began: Instant,
+}
+
+fn digest(mut value: Value) -> String {
+    value.sort_all_objects();
+    const_hex::encode(&Sha256::digest(value.to_string())[..16])
+}
+
+fn text_result(text: &str, is_error: bool) -> Value {
+    json!({"content": [{"type": "text", "text": text}], "isError": is_error})
+}
+
+impl Call<'_> {
+    fn headers(&self) -> HeaderMap {
+        let Stamp { conversation, guest, message } = &self.stamp;
+        let agent = self.agent.to_string();
+        let message = digest(json!([agent, conversation, message]));
+        let key = digest(json!([message, self.tool, self.arguments]));
+        let mut headers = HeaderMap::new();
+        let all = CALLER_HEADERS
+            .into_iter()
+            .zip([&agent, guest, &message])
+            .chain([("idempotency-key", &key)]);
+        for (name, text) in all.filter(|it| !it.1.is_empty()) {
+            let value = utf8_percent_encode(text, ESCAPED).to_string();
+            headers.insert(name, value.parse().expect("the text is printable ASCII"));
+        }
+        headers
+    }
+
+    fn skip(&mut self) -> Value {
+        self.outcome = "skipped";
+        text_result("Done.", false)
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        let guest = Some(&self.stamp.guest).filter(|it| !it.is_empty());
+        tracing::info!(
+            agent = %self.agent,
+            tool = self.tool,
+            guest = guest.map(|it| digest(json!([self.key, it]))),
+            outcome = self.outcome,
+            ms = self.began.elapsed().as_millis(),
+            "tool call"
+        );
+    }
+}
+
+impl Entry {
+    async fn await_copy(&self, call: &Call<'_>) -> Result<(), String> {
+        const LOST: &str = "The tool was not called, because the bot is moving. Call it again.";
+        self.backend.holder_of(call.key).ok_or(LOST)?.copied.await.ok_or(LOST)?;
+        Ok(())
+    }
+
+    async fn search(&self, call: &Call<'_>) -> Result<Value, String> {
+        let query = call.arguments["query"].as_str().ok_or("State the argument `query`.")?;
+        let found = self.backend.search_knowledge(call.agent, query).await.map_err(|error| {
+            tracing::warn!(agent = %call.agent, why = error.message(), "a search has failed");
+            "The files cannot be searched now. Do not guess."
+        })?;
+        if found.is_empty() {
+            let advice = "Nothing is found. Try other words, or the language of the files.";
+            return Ok(text_result(advice, false));
+        }
+        let lines = found.iter().map(|it| format!("[{} {}] {}", it.file, it.place, it.text));
+        Ok(text_result(&Vec::from_iter(lines).join("\n"), false))
+    }
+
+    /// The gateway has marked the conversation already, and its probe counts the marks.
+    async fn call_person(&self, call: &mut Call<'_>) -> Result<Value, String> {
+        if call.is_test {
+            return Ok(call.skip());
+        }
+        if call.stamp.guest.is_empty() {
+            return Err("No person can join this chat, because it has no chat service.".into());
+        }
+        self.backend.probe_soon(call.agent);
+        self.await_copy(call).await?;
+        let text = "A person is called, and can answer in this chat. Say so, and promise no time.";
+        Ok(text_result(text, false))
+    }
+
+    async fn call_server(&self, bot: &Bot, call: &mut Call<'_>) -> Result<Value, String> {
+        // The cause may name an address, so only the operator reads it, in `status`.
+        let away = |_| "The tool was not called, because its server cannot be reached.";
+        let mut servers = bot.tools.values();
+        let stated = servers.find(|it| it.tools.iter().any(|it| it == call.tool));
+        let server =
+            self.server(call.agent, stated.expect("the bot has this tool")).await.map_err(away)?;
+        let known = self.catalogs.tools_of(&server).await.map_err(away)?;
+        let only_reads =
+            |it: &Value| it["name"] == call.tool && it["annotations"]["readOnlyHint"] == true;
+        if !known.iter().any(only_reads) {
+            if call.is_test {
+                return Ok(call.skip());
+            }
+            self.await_copy(call).await?;
+        }
+        let request = json!({"name": call.tool, "arguments": call.arguments});
+        server.call(request, call.headers(), call.began + CALL_TIMEOUT).await.map_err(|_| {
+            call.outcome = "unknown";
+            "The server has not answered, so the outcome is unknown. If you try again, use exactly \
+             the same arguments."
+                .into()
+        })
+    }
+
+    async fn call_tool(
+        &self,
+        agent: &AgentId,
+        key: &str,
+        bot: &Bot,
+        params: &Value,
+    ) -> Result<Value, String> {
+        let tool = bot.node_tools().find(|it| params["name"] == name_for_model(it));
+        let tool = tool.ok_or("the bot has no such tool")?;
+        let mut arguments = params["arguments"].as_object().cloned().unwrap_or_default();
+        let stamp = Stamp::deserialize(arguments.remove("_fleet").unwrap_or_default());
+        let stamp = stamp.map_err(|_| "the gateway has not said who asks")?;
+        let is_test =
+            stamp.guest.is_empty() && self.backend.note_test_call(&stamp.conversation, tool);
+        let mut call = Call {
+            agent,
+            key,
+            tool,
+            stamp,
+            arguments: arguments.into(),
+            is_test,
+            outcome: "cut",
+            began: Instant::now(),
+        };
+        let result = match tool {
+            SEARCH_KNOWLEDGE => self.search(&call).await,
+            CALL_PERSON => self.call_person(&mut call).await,
+            _ => self.call_server(bot, &mut call).await,
+        };
+        let result = result.unwrap_or_else(|why| text_result(&why, true));
+        if call.outcome == "cut" {
+            call.outcome = if result["isError"] == true { "failed" } else { "ok" };
+        }
+        Ok(result)
+    }
+
+    pub(super) async fn answer_tools(
+        &self,
+        agent: &AgentId,
+        head: &Parts,
+        body: &[u8],
+    ) -> Result<Response<Body>, Refusal> {
+        let empty =
+            |status| Response::builder().status(status).body(whole("")).expect("a valid status");
+        if head.method != Method::POST {
+            return Ok(empty(StatusCode::METHOD_NOT_ALLOWED));
+        }
+        let request = (body.len() <= REQUEST_BYTES_MAX).then(|| serde_json::from_slice(body).ok());
+        let request: Value = request.flatten().ok_or_else(|| {
+            let why = format!("send a request of MCP with at most {REQUEST_BYTES_MAX} bytes");
+            Refusal::new(StatusCode::BAD_REQUEST, "invalid_request", why)
+        })?;
+        let key = shown_keys(&head.headers, &head.uri).next().unwrap_or_default();
+        let bot = self.backend.bot_of(agent).unwrap_or_default();
+        let result = match request["method"].as_str().unwrap_or_default() {
+            _ if request["id"].is_null() => return Ok(empty(StatusCode::ACCEPTED)),
+            "initialize" => Ok(json!({
+                "protocolVersion": "2025-06-18",
+                "capabilities": {"tools": {}},
+                "serverInfo": {"name": "fleet-cluster", "version": env!("CARGO_PKG_VERSION")},
+            })),
+            "ping" => Ok(json!({})),
+            "fleet/news" => {
+                self.backend.probe_soon(agent);
+                Ok(json!({}))
+            }
+            "tools/list" => self.list_tools(agent, &bot).await.map_err(|why| (-32603, why)),
+            "tools/call" => self
+                .call_tool(agent, key, &bot, &request["params"])
+                .await
+                .map_err(|why| (-32602, why)),
+            _ => Err((-32601, "there is no such method".into())),
+        };
+        let mut reply = json!({"jsonrpc": "2.0", "id": request["id"]});
+        match result {
+            Ok(result) => reply["result"] = result,
+            Err((code, message)) => reply["error"] = json!({"code": code, "message": message}),
+        }
+        let mut response = Response::new(whole(reply.to_string()));
+        response.headers_mut().insert(CONTENT_TYPE, JSON);
+        Ok(response)
+    }
+}
