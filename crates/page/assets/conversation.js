@@ -1,7 +1,7 @@
 // The screen of one conversation, where an owner answers, blocks or erases a guest.
 
-import { exportCsv, guestTitle, takesChanges } from "./conversations.js";
-import { askFirst, button, element, refill, section } from "./dom.js";
+import { POLL_MS, conversationList, exportCsv, guestTitle, takesChanges } from "./conversations.js";
+import { askFirst, button, element, moment, refill, section } from "./dom.js";
 import { composer, outcomeLine, report } from "./forms.js";
 import { headline, isFinal, linkButton, pathTo } from "./screen.js";
 import { call, change, read } from "./server.js";
@@ -15,6 +15,8 @@ import { transcriptOf } from "./transcript.js";
 
 // Longest answer in characters, as in the API.
 const ANSWER_MAX = 4000;
+// The same width stands in fleet.css.
+const DESKTOP = matchMedia("(min-width: 1000px)");
 
 /** @type {(conversation: Api.Conversation, canChange: boolean) => string} */
 function stateWords({ channel, blocked, takenOver }, canChange) {
@@ -33,13 +35,20 @@ function takeoverControls(name, conversation, refresh) {
     call("ConversationService/TakeOverConversation", request).then(refresh)), true);
   const handBack = button("Hand back", () => report(outcome, () =>
     call("ConversationService/HandBackConversation", request).then(refresh)));
+  const settle = button("Mark as done", () => report(outcome, () =>
+    call("ConversationService/HandBackConversation", request).then(refresh)));
+  const wait = element("p.notice");
   const answer = composer(ANSWER_MAX, (text) =>
     change("ConversationService/AnswerConversation", { ...request, text }).then(refresh));
   return {
-    part: element("div.stack", answer, element("div.line", state, takeOver, handBack), outcome),
+    part: element("div.stack", wait, answer, element("div.line.wrap", state, takeOver, handBack, settle), outcome),
     update(shown, canChange) {
       const isOpen = canChange && shown.channel !== "api" && !shown.blocked;
       refill(state, stateWords(shown, canChange));
+      const reason = shown.waitReason && ["The bot says: ", element("bdi", shown.waitReason)];
+      refill(wait, element("span", `Waits for you since ${moment(shown.waitTime)}. `, reason));
+      wait.hidden = !shown.waitTime;
+      settle.hidden = !isOpen || !shown.waitTime || shown.takenOver;
       takeOver.hidden = !isOpen || shown.takenOver;
       answer.hidden = handBack.hidden = !isOpen || !shown.takenOver;
     },
@@ -92,10 +101,18 @@ export function conversationScreen(name, id) {
   const transcript = transcriptOf({ name, conversation: id });
   let isErased = false;
   let polls = 0;
+  const list = conversationList(name);
+  let listedAt = 0;
+  const listOthers = async () => {
+    if (!DESKTOP.matches || Date.now() < listedAt + POLL_MS) return;
+    listedAt = Date.now();
+    list.update(await call("ConversationService/ListConversations", { name }));
+    list.card.hidden = false;
+  };
   const poll = async () => {
     if (isErased) return;
     const number = ++polls;
-    const [conversation, { agent }] = await Promise.all([transcript.load(), read("member", name)]);
+    const [conversation, { agent }] = await Promise.all([transcript.load(), read("member", name), listOthers()]);
     if (isErased || number !== polls || !conversation) return;
     say("", element("bdi.cut", guestTitle(conversation)), conversation.guest);
     for (const it of [takeover, guest]) it.update(conversation, takesChanges(agent));
@@ -107,17 +124,20 @@ export function conversationScreen(name, id) {
     sayFailure(error);
     chat.hidden ||= isFinal(error);
   };
-  const refresh = () => poll().catch(fail);
+  const refresh = () => {
+    listedAt = 0;
+    return poll().catch(fail);
+  };
   const takeover = takeoverControls(name, id, refresh);
   const guest = guestControls(name, refresh, (remains) => {
-    isErased = true;
+    isErased = list.card.hidden = true;
     say("", "The guest is erased");
     const places = element("ul.points", remains.map((it) => element("li", it.replaceAll("`", ""))));
     refill(body, section("Where the words may remain", places),
       linkButton(`${name}/chats`, "Back to the conversations"));
   });
-  const chat = element("section.conversation", transcript.log, takeover.part);
+  const chat = element("section.conversation", transcript.log, transcript.news, takeover.part);
   const body = element("div.stack", { hidden: "" }, chat, guest.part);
   // The title names no guest, because browsers keep titles in their history.
-  return { screen: element("div.fleet", head, body), title: "Conversation", poll, fail };
+  return { screen: element("div.fleet.inbox", head, body, list.card), title: "Conversation", poll, fail };
 }

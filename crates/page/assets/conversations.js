@@ -2,7 +2,8 @@
 
 import { button, count, element, moment, refill, section } from "./dom.js";
 import { VERBATIM, outcomeLine, report } from "./forms.js";
-import { idOf } from "./health.js";
+import { withoutFileNames } from "./guest-files.js";
+import { idOf, waitingWords } from "./health.js";
 import { headline, pathTo } from "./screen.js";
 import { call, read } from "./server.js";
 
@@ -14,7 +15,7 @@ const ROWS = 100;
 const LOADED_MAX = 50000;
 // Longest export in characters, because the browser holds the whole file.
 const EXPORT_MAX = 100e6;
-const POLL_MS = 10000;
+export const POLL_MS = 10000;
 
 /** @type {(conversation: Api.Conversation) => string} */
 export function guestTitle({ guestName, guest, id }) {
@@ -58,20 +59,22 @@ async function loadAll(name) {
 
 /** @type {(name: string, conversation: Api.Conversation) => HTMLElement} */
 function row(name, conversation) {
-  const { id, preview, updateTime, takenOver, blocked } = conversation;
+  const { id, preview, updateTime, takenOver, blocked, waitTime } = conversation;
+  const badge = (blocked && "Blocked") || (waitTime && "Waits") || (takenOver && "Taken over");
+  const href = `#${name}/chats/${encodeURIComponent(id)}`;
   const top = element("p.line",
     element("b.cut", element("bdi", guestTitle(conversation))),
-    (blocked || takenOver) && element("span.badge", blocked ? "Blocked" : "Taken over"),
+    badge && element("span.badge", badge),
     element("span.hint", moment(updateTime)));
-  return element("a.entry", { href: `#${name}/chats/${encodeURIComponent(id)}` },
-    element("div", top, element("p.dim.cut", { dir: "auto" }, preview.replaceAll("**", ""))));
+  return element("a.entry", { href, "aria-current": String(href === location.hash) },
+    element("div", top, element("p.dim.cut", { dir: "auto" }, withoutFileNames(preview).replaceAll("**", ""))));
 }
 
 /**
  * Returns the list. It loads more than the first page only for a search or for further rows.
  * @param {string} name
  */
-function conversationList(name) {
+export function conversationList(name) {
   const label = "Find a guest by name or id";
   const filter = element("input.field", VERBATIM,
     { type: "search", placeholder: label, "aria-label": label, maxlength: 100 });
@@ -133,7 +136,7 @@ export function conversationsScreen(name) {
     ]);
     const isEmpty = page.totalSize === 0;
     say("", isEmpty ? "No conversations" : count(page.totalSize, "conversation"),
-      isEmpty && "A chat appears here when a guest writes to the bot.");
+      isEmpty ? "A chat appears here when a guest writes to the bot." : waitingWords(agent.waitingGuests));
     list.update(page);
     refill(blocked, page.blockedGuests.map((it) =>
       element("li.entry", element("span", it), takesChanges(agent) && unblock(it))));

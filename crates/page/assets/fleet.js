@@ -4,6 +4,7 @@ import { count, element, refill, section } from "./dom.js";
 import { Figures, costOf, hasCost } from "./figures.js";
 import {
   channelStanding, channelTitle, idOf, problemWords, standingOf, summaryStanding, verdictOf,
+  waitingWords,
 } from "./health.js";
 import { fleetNotices, suspensionWords } from "./obstacles.js";
 import { LOOKS, square } from "./parts.js";
@@ -48,7 +49,9 @@ function agentEntry(agent, health, accounts) {
     const title = [channelTitle(it.name), accounts[it.name]].filter(Boolean).join(" ");
     return `${title} is ${channelStanding(it).words}`;
   });
-  return { href: `#${agent.name}`, name: idOf(agent.name), look, lines: [words, channels.filter((it) => it !== words).join(" · ")] };
+  const waiting = waitingWords(agent.waitingGuests);
+  const lines = [waiting, words, channels.filter((it) => it !== words).join(" · ")];
+  return { href: `#${agent.name}`, name: idOf(agent.name), look: waiting && look === "ready" ? "unwell" : look, lines };
 }
 
 /** @type {(schedule: import("./server.js").Schedule) => HTMLElement} */

@@ -7,7 +7,7 @@ import { square } from "./parts.js";
 /**
  * @typedef {{name: string, state: string, message: string}} Channel
  * @typedef {{name: string, state: string, reason: ?string, shouldRun: boolean, channels: Channel[],
- *   features: string[], isCounted: boolean}} Agent
+ *   features: string[], isCounted: boolean, waitingGuests: number}} Agent
  * @typedef {{reason: string, subject: string, severity: string}} Problem
  * @typedef {{problems: Problem[], isComplete: boolean}} Health
  * @typedef {{look: string, words: string}} Standing
@@ -28,8 +28,10 @@ const PROBLEMS = {
   BUDGET_SPENT: "The budget is used up",
   CHANGE_STOPPED: "An update has not been completed",
   MODEL_CALLS_FAILING: "Requests to the AI model keep failing",
+  OWNER_UNREACHABLE: "You get no message when the bot calls a person. Ask the operator for a notifier",
   PRICE_MISSING: "The AI model is blocked until it has a price",
-  ROUTE_BROKEN: "An AI model does not answer",
+  RESULT_UNDELIVERED: "The result of a task has not been delivered",
+  ROUTE_BROKEN: "An AI model or a tool does not answer",
   SCHEDULE_FAILING: "A scheduled task did not start",
   SECRET_MISSING: "A password or key is missing",
   SCHEDULE_TASK_FAILED: "A scheduled task has failed",
@@ -91,6 +93,11 @@ export function channelTitle(name) {
   const [service, account] = name.split("/");
   const title = service === "whatsapp" ? "WhatsApp" : service.replace(/^./, (first) => first.toUpperCase());
   return account ? `${title} (${account})` : title;
+}
+
+/** @type {(guests: number) => string} */
+export function waitingWords(guests) {
+  return guests > 0 ? `${count(guests, "guest")} ${guests === 1 ? "waits" : "wait"} for you` : "";
 }
 
 /** @type {(channel: Channel) => Standing} */
@@ -155,6 +162,8 @@ export function verdictOf(agents, health) {
   if (active.length === 0) return verdict("stopped", "Guests are not served");
   if (number("parked") === active.length) return verdict("parked", "Guests are not served");
   if (number("parked") + number("unwell") > 0) return verdict("unwell", "Some guests may get no answer");
+  const waiting = agents.reduce((sum, it) => sum + it.waitingGuests, 0);
+  if (waiting > 0) return verdict("unwell", waitingWords(waiting));
   if (number("starting") > 0) return verdict("starting", "Getting ready");
   if (isUnwatched) return verdict("ready", "Up and running", "A channel is not watched, so send a message there to be sure.");
   return verdict("ready", active.some((it) => it.serves) ? "Guests are served" : "Up and running");

@@ -8,6 +8,7 @@ import { conversationsScreen } from "./conversations.js";
 import { clock, command, element, refill, showAges } from "./dom.js";
 import { editScreen } from "./edit.js";
 import { fleetScreen, fleetsScreen } from "./fleet.js";
+import { knowledgeScreen } from "./knowledge.js";
 import { manageScreen } from "./manage.js";
 import { memberScreen } from "./member.js";
 import { newOwnerScreen } from "./new-owner.js";
@@ -21,7 +22,7 @@ const POLL_MS = 3000;
 // Pause between two renewals of the session.
 const RENEW_MS = 3600000;
 const LINK = /^#(login|grant)\/(.*)/;
-const OF_MEMBER = /^(fleets\/[a-z0-9-]+\/agents\/[a-z0-9-]+)(?:\/(edit|chats)(?:\/(.+))?)?$/;
+const OF_MEMBER = /^(fleets\/[a-z0-9-]+\/agents\/[a-z0-9-]+)(?:\/(edit|chats|knowledge)(?:\/(.+))?)?$/;
 const IS_PUBLIC = location.protocol === "https:";
 
 const main = document.querySelector("main");
@@ -38,6 +39,7 @@ let left = new AbortController();
 function fleetScreenOf(place) {
   const [, member, part, id] = place.match(OF_MEMBER) ?? [];
   if (part === "edit") return editScreen(member, left.signal);
+  if (part === "knowledge") return knowledgeScreen(member);
   if (id) return conversationScreen(member, new URLSearchParams(`id=${id}`).get("id"));
   if (member) return part ? conversationsScreen(member) : memberScreen(member, left.signal);
   const [, managed] = place.match(/^(fleets\/[a-z0-9-]+)\/manage$/) ?? [];

@@ -20,7 +20,9 @@ import { Refusal, explain, may } from "./server.js";
 /** The method that each feature of an agent needs. */
 const METHODS = {
   admit: "AdmitPerson", chat: "SendMessage", conversations: "ListConversations", edit: "EditBot",
+  knowledge: "PutKnowledge",
   link: "LinkChannel",
+  tests: "TestBot",
 };
 
 /** @type {(agent: Agent, feature: keyof typeof METHODS) => boolean} Asks agent and grant. */
@@ -39,6 +41,7 @@ export function linkButton(place, text, isMain = false) {
 export function botLinks(agent) {
   return [
     offers(agent, "conversations") && linkButton(`${agent.name}/chats`, "Conversations", true),
+    offers(agent, "knowledge") && linkButton(`${agent.name}/knowledge`, "Knowledge"),
     offers(agent, "edit") && linkButton(`${agent.name}/edit`, "Edit the bot"),
   ];
 }

@@ -2,6 +2,7 @@
 
 import { button, element, moment } from "./dom.js";
 import { outcomeLine, report } from "./forms.js";
+import { guestFile, withoutFileNames } from "./guest-files.js";
 import { markdown } from "./markdown.js";
 import { call } from "./server.js";
 
@@ -15,25 +16,32 @@ const MARKS = {
   UNDELIVERED_WAITING: "Not delivered yet. The bot keeps trying.",
   UNDELIVERED_FAILED: "Not delivered. The bot has stopped trying.",
 };
+/** @type {Partial<Record<Api.ConversationMessage_Kind, string>>} */
+const KINDS = { KIND_APOLOGY: "after a failure", KIND_LIMIT: "at the daily limit", KIND_NOTICE: "first notice" };
 // Distance from the end within which the transcript follows new messages, in pixels.
 const FOLLOW_PX = 40;
 
 /** @type {(used: Api.ConversationToolCall) => HTMLElement} */
 function toolCall(used) {
   return element("details.tool",
-    element("summary", "Used the tool ", element("bdi", used.tool)),
+    element("summary", "Used the tool ", element("bdi", used.tool.replace(/^bot__/, "")), " (inner step)"),
     element("pre", used.arguments),
     element("pre", used.result || "No result."));
 }
 
-/** @type {(message: Api.ConversationMessage) => HTMLElement} */
-function messageRow({ author, createTime, text, toolCalls, undelivered }) {
+/** @type {(name: string, message: Api.ConversationMessage) => HTMLElement} */
+function messageRow(name, { author, createTime, text: stored, toolCalls, undelivered, kind, files }) {
+  const isStep = kind === "KIND_STEP";
+  const text = !isStep && (files.length > 0 ? withoutFileNames(stored) : stored);
+  const about = [AUTHORS[author], KINDS[kind], moment(createTime)].filter(Boolean).join(" · ");
   const bubble = author === "AUTHOR_OWNER" ? "div.bubble.own" : "div.bubble";
   return element(author === "AUTHOR_GUEST" ? "div.message" : "div.message.outgoing",
-    text && element("p.hint", [AUTHORS[author], moment(createTime)].filter(Boolean).join(" · ")),
+    isStep && stored && element("details.tool", element("summary", "Wrote a note (inner step)"), element("pre", stored)),
+    toolCalls.map(toolCall),
+    (text || files.length > 0) && element("p.hint", about),
+    files.map((it) => guestFile(name, it)),
     text && element(bubble, { dir: "auto" }, author === "AUTHOR_BOT" ? markdown(text) : text),
-    MARKS[undelivered] && element("p.bad", MARKS[undelivered]),
-    toolCalls.map(toolCall));
+    MARKS[undelivered] && element("p.bad", MARKS[undelivered]));
 }
 
 /** @param {{name: string, conversation: string}} request */
@@ -49,6 +57,10 @@ export function transcriptOf(request) {
   const attributes = { role: "log", "aria-label": "Messages", tabindex: 0 };
   const log = element("div.talk.chat", attributes, earlier, outcome, rows);
   new ResizeObserver(() => log.scrollTo(0, log.scrollHeight)).observe(log);
+  const news = button("Show new messages", () => log.scrollTo(0, log.scrollHeight));
+  const isFollowing = () => log.scrollTop + log.clientHeight >= log.scrollHeight - FOLLOW_PX;
+  news.hidden = true;
+  log.addEventListener("scroll", () => (news.hidden ||= isFollowing()));
   let pages = 1;
   let shownVersion = "";
   /** @type {WeakMap<Element, string>} */
@@ -59,16 +71,18 @@ export function transcriptOf(request) {
    * @type {(messages: Api.ConversationMessage[]) => void}
    */
   const draw = (messages) => {
-    const isAtEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - FOLLOW_PX;
+    const isAtEnd = isFollowing();
+    const last = rows.lastChild;
     const wanted = messages.map((it) => JSON.stringify(it));
     for (const row of [...rows.children]) if (!wanted.includes(keys.get(row) ?? "")) row.remove();
     wanted.forEach((key, index) => {
       const present = rows.children.item(index);
       if (present && keys.get(present) === key) return;
-      keys.set(rows.insertBefore(messageRow(messages[index]), present), key);
+      keys.set(rows.insertBefore(messageRow(request.name, messages[index]), present), key);
     });
     while (rows.children.length > wanted.length) rows.lastChild?.remove();
     if (isAtEnd) log.scrollTop = log.scrollHeight;
+    else if (rows.lastChild !== last) news.hidden = false;
   };
 
   const load = async () => {
@@ -87,5 +101,5 @@ export function transcriptOf(request) {
     shownVersion = version;
     return latest.conversation;
   };
-  return { log, load };
+  return { log, news, load };
 }
