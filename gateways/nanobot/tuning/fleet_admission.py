@@ -6,17 +6,19 @@ import time
 from collections import Counter
 from typing import Any
 
+import fleet_desk
 import fleet_inbox
 import fleet_persons
 import fleet_share
 from fleet_books import books
 from fleet_bot import BOT, person_of
-from fleet_controls import controls
+from fleet_controls import controls, sender_of, sessions_of
 from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_questions import Inbox
+from fleet_rules import RULES
 from fleet_sessions import guest_id
-from fleet_store import Store, fingerprint
+from fleet_store import Store, fingerprint, spawn
 
 CHANNEL: str = "nanobot.channels.base:BaseChannel"
 # With more guests on one day, the bot forgets the count of the guest who has been quiet longest.
@@ -153,6 +155,17 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
     return await original(channel, **named)
 
 
+async def note_limit(message: Any) -> None:
+    async with controls().lock:
+        # No erasure would find an aside without a session.
+        if message.session_key in await sessions_of(sender_of(message)):
+            await fleet_desk.add_asides(
+                message.session_key,
+                {"author": "guest", "text": message.content[: RULES["notes"]["characters_max"]]},
+                {"author": "bot", "kind": "limit", "text": BOT.apology},
+            )
+
+
 def accepts(opened: Inbox, message: Any, key: str) -> bool:
     """Runs after the inbox has dropped repeats, so that a message counts once."""
     if not BOT.is_guest(message.channel, message.sender_id) or controls().silences(message):
@@ -167,6 +180,7 @@ def accepts(opened: Inbox, message: Any, key: str) -> bool:
         apology = make(message.channel, message.chat_id, BOT.apology, metadata=message.metadata)
         opened.outbox.add_answer(apology, [key])
         opened.store.remember(key)
+        spawn(note_limit(message))
     counts().save()
     return has_room
 

@@ -42,6 +42,9 @@ class Bot:
     guest_messages_per_day: int = 0
     forget_after_s: int = 0
     transcription: str = ""
+    notice: str = ""
+    # The tools that the node carries out.
+    tools: list[str] = field(default_factory=list)
     me: dict[str, list[str]] = field(default_factory=dict)
 
     @property

@@ -5,6 +5,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 import fleet_admission
+import fleet_desk
 from fleet_attachments import words_of_all
 from fleet_bot import BOT
 from fleet_controls import controls, keep_forgetting, keep_unanswered
@@ -54,6 +55,7 @@ class BotInbox(Inbox):
             if controls().silences(message):
                 await keep_unanswered(message)
             else:
+                await fleet_desk.give_notice(message)
                 await super().publish(question)
 
     async def after_step(self, step: Any) -> None:

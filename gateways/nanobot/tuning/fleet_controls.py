@@ -9,11 +9,13 @@ import functools
 import inspect
 import json
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
+import fleet_desk
 import fleet_erasure
 import fleet_inbox
+from fleet_books import books
 from fleet_bot import BOT
 from fleet_inbox import AGENT, OWN_CHANNEL, inbox
 from fleet_outbox import ANSWERS_MAX
@@ -31,6 +33,7 @@ from fleet_sessions import (
     Refusal,
     Session,
     Sessions,
+    author_of,
     guest_id,
     split_guest,
     true_guest,
@@ -141,6 +144,8 @@ async def keep_unanswered(message: Any) -> None:
     if not any(it.get(name) == mark for it in session.messages for name, mark in marks.items()):
         note_guest(session, message)
         await append(session, "user", message.content, marks | {"media": list(message.media)})
+    if why_silent(message) == "taken_over" and sender_of(message) not in controls().blocked:
+        fleet_desk.begin_wait(message.session_key, sender_of(message))
     inbox().end([message.metadata[KEY]], why_silent(message))
     spawn(stop_typing(message))
 
@@ -189,10 +194,45 @@ async def take_over(request: Json) -> None:
     await end_turns({found.key})
 
 
+async def answer_open_messages(found: Session) -> None:
+    records = (await inbox().agent.sessions.state.get(found.key)).messages
+    authors = [author_of(it) for it in records if author_of(it) and not it.get("tool_calls")]
+    if authors[-1:] != ["guest"] or found.guest in controls().blocked or is_busy(found.key):
+        return
+    key = fingerprint(found.key, time.time())
+    message = find("nanobot.bus.events:InboundMessage")(
+        *split_guest(found.guest), found.chat, fleet_desk.DESK["hand_back"]
+    )
+    message.metadata = found.route | {"first_name": found.name}
+    message.session_key_override = found.key
+    books[found.channel].take(found.chat, message.metadata)
+    inbox().ask(message, key)
+
+
+def is_busy(key: str) -> bool:
+    has_question = any(it.session == key for it in inbox().questions.values())
+    return has_question or bool(inbox().agent._active_tasks.get(key))
+
+
 async def hand_back(request: Json) -> None:
     if request["conversation"] not in controls().taken_over:
         await look(Sessions.get, request["conversation"])
+    elif fleet_desk.CALLS_PERSON:
+        with suppress(Refusal):
+            await answer_open_messages(await look(Sessions.get, request["conversation"]))
     await controls().end_takeovers(request["conversation"])
+    fleet_desk.end_waits(request["conversation"])
+
+
+def check_writable(found: Session, order: str) -> None:
+    if order == "answer":
+        if found.key not in controls().taken_over:
+            raise Refusal("not_taken_over")
+    elif found.channel == OWN_CHANNEL or found.guest in controls().blocked:
+        raise Refusal("unsupported", "this guest is blocked, or has no chat service")
+    # The end of a turn would overwrite the session.
+    elif is_busy(found.key):
+        raise Refusal("not_now", "it is answering this guest")
 
 
 async def answer(request: Json) -> None:
@@ -201,8 +241,7 @@ async def answer(request: Json) -> None:
     session = await inbox().agent.sessions.state.get(found.key)
     if any(it.get(BY_OWNER) == key for it in session.messages):
         return
-    if found.key not in controls().taken_over:
-        raise Refusal("not_taken_over")
+    check_writable(found, request["op"])
     channel = inbox().manager.get_channel(found.channel)
     if not channel or len(inbox().outbox.answers) >= ANSWERS_MAX:
         raise Refusal("refused", f"its channel {found.channel} is off or takes no answers")
@@ -215,6 +254,8 @@ async def answer(request: Json) -> None:
         inbox().outbox.add_answer(message, [key])
         inbox().store.remember(key)
         await inbox().store.written()
+    if request["op"] == "answer":
+        fleet_desk.end_waits(found.key)
     await append(session, "assistant", request["text"], {BY_OWNER: key})
 
 
@@ -226,7 +267,9 @@ async def block(request: Json) -> None:
     if channel == "telegram" and not person.isdecimal():
         raise Refusal("refused", "a guest of Telegram has a number, like telegram:4711")
     await controls().change(controls().blocked | {guest}, controls().taken_over)
-    await end_turns(await sessions_of(guest))
+    keys = await sessions_of(guest)
+    await end_turns(keys)
+    fleet_desk.end_waits(*keys)
     fleet_erasure.end_wait(guest)
 
 
@@ -291,7 +334,7 @@ async def keep_forgetting() -> None:
 
 ORDERS: dict[str, Function] = {
     it.__name__: it for it in (take_over, hand_back, answer, block, unblock, erase)
-}
+} | {"say": answer}
 
 
 async def carry_out(request: Json) -> Json:

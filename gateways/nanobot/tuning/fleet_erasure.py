@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+import fleet_desk
 from fleet_bot import BOT
 from fleet_patch import find
 from fleet_sessions import DATA, Refusal, Sessions, decoded, split_guest, stores
@@ -94,6 +95,7 @@ async def delete(agent: Any, keys: set[str]) -> None:
     """Deletes sessions that have no running turn. `scrub` must follow."""
     SCRUB_DUE.parent.mkdir(exist_ok=True)
     SCRUB_DUE.touch()
+    await fleet_desk.forget(keys)
     await asyncio.to_thread(remove_files, agent, keys)
     for key in keys:
         await agent.sessions.state.delete(key)

@@ -6,6 +6,7 @@ Each way is closed at the one place that all its traffic passes, and by a list o
 |---|---|
 | senders, their limits and their conversations | `fleet_admission` |
 | blocked guests, and conversations that a person has taken over | `fleet_controls` |
+| the node's tools | `fleet_tools` |
 | scheduled jobs | `fleet_jobs` |
 | the prompt, the tools and the memory | `fleet_persona` |
 | commands, and texts on their way to a chat | this file |
@@ -23,6 +24,7 @@ import fleet_controls
 import fleet_inbox
 import fleet_jobs
 import fleet_persona
+import fleet_tools
 from fleet_bot import BOT
 from fleet_bot_inbox import BotInbox
 from fleet_inbox import MANAGER, OWN_CHANNEL
@@ -121,6 +123,8 @@ def apply() -> None:
     fleet_persona.apply()
     fleet_attachments.apply()
     fleet_inbox.inbox_class = BotInbox
+    if BOT.tools:
+        fleet_tools.apply()
     if BOT.has_guests:
         fleet_jobs.apply()
     with_channel("telegram", close_telegram)

@@ -9,6 +9,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
+import fleet_desk
 import fleet_inbox
 from fleet_books import books
 from fleet_bot import VARIABLE
@@ -28,6 +29,7 @@ def delivery_of(name: str) -> dict[str, Any]:
     }
     if VARIABLE in os.environ:
         delivery["counts"] = books[name].report()
+        delivery |= fleet_desk.report(name)
     if waiting:
         progress_at, cause, detail = min(waiting)
         stalled_ms = max(0, int((time.time() - progress_at) * 1000))

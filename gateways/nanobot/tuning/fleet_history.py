@@ -3,10 +3,13 @@
 Reads use the files, so that they wake no gateway. Changes go to `fleet_controls` in the gateway.
 """
 
+import base64
 import functools
 import importlib
 import json
+import mimetypes
 import os
+import re
 import sqlite3
 import sys
 from collections.abc import Iterator
@@ -14,11 +17,13 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from fleet_bot import BOT, VARIABLE
+from fleet_rules import RULES
 from fleet_sessions import (
     ACCOUNTS,
     ANSWERS,
     BY_OWNER,
     CONTROLS,
+    DATA,
     UNSENT,
     Json,
     Refusal,
@@ -26,6 +31,8 @@ from fleet_sessions import (
     Sessions,
     author_of,
     milliseconds,
+    read_asides,
+    read_waits,
     stores,
     text_of,
 )
@@ -38,6 +45,12 @@ LIST_BYTES: int = 2_500_000
 LAST_POSITION: int = 2**62
 # nanobot stores this text in place of the apology that the guest has read.
 NO_ANSWER: str = "[Assistant reply unavailable"
+MEDIA: Path = DATA / "media"
+# Channels name a file in the text, like `[voice: PATH]`.
+NAMED_FILE: re.Pattern[str] = re.compile(r"\[\w+: (/[^\]\n]{1,400})\]")
+FILES_MAX: int = 20
+# Added to the time of a waiting guest's conversation, which then sorts first.
+WAITING_RANK: int = 10**14
 
 
 def cut(text: str, length: int) -> str:
@@ -69,9 +82,32 @@ def undelivered() -> dict[object, str]:
     return {}
 
 
+def files_of(record: Json) -> list[Json]:
+    paths = map(Path, [*(record.get("media") or []), *NAMED_FILE.findall(text_of(record))])
+    ids = {f"{it.parent.name}/{it.name}": 0 for it in paths if it.parent.parent.name == MEDIA.name}
+    # A node may lack the system's table of types.
+    more = {".oga": "audio/ogg", ".ogg": "audio/ogg", ".m4a": "audio/mp4", ".webp": "image/webp"}
+    types = mimetypes.types_map | more
+    return [{"id": it, "media_type": types.get(Path(it).suffix.lower(), "")} for it in ids]
+
+
+def as_seen(record: Json) -> Json:
+    """Returns the text of a record as its guest knows it."""
+    text = cut(text_of(record), TEXT_CHARACTERS_MAX)
+    if author_of(record) == "guest":
+        return {"text": text, "files": files_of(record)[:FILES_MAX]}
+    if author_of(record) == "bot" and VARIABLE in os.environ:
+        if text.startswith(NO_ANSWER) or text == BOT.apology:
+            return {"text": BOT.apology, "kind": "apology"}
+        if record.get("tool_calls") and BOT.has_guests:
+            return {"text": text, "kind": "step"}
+    return {"text": text}
+
+
 class Reader:
     def __init__(self, sessions: Sessions) -> None:
         self.sessions: Sessions = sessions
+        self.waits: dict[str, Json] = read_waits()
         self.blocked: set[str] = set()
         self.taken_over: set[str] = set()
         # The gateway ignores a damaged file, too.
@@ -82,7 +118,8 @@ class Reader:
 
     def describe(self, session: Session) -> Json:
         latest = self.sessions.records(session.key, LAST_POSITION, backwards=True)
-        texts = (text_of(it) for _, it in latest if author_of(it))
+        texts = (as_seen(it)["text"] for _, it in latest if author_of(it))
+        wait = self.waits.get(session.key, {})
         return {
             "id": session.key,
             "guest": session.guest,
@@ -93,6 +130,8 @@ class Reader:
             "preview": cut(next(filter(None, texts), ""), PREVIEW_CHARACTERS_MAX),
             "is_taken_over": session.key in self.taken_over,
             "is_blocked": session.guest in self.blocked,
+            "waits_since_ms": wait.get("since_ms", 0),
+            "wait_reason": wait.get("reason", ""),
         }
 
     def tool_calls(self, key: str, position: int, calls: list[Json]) -> Iterator[Json]:
@@ -109,30 +148,63 @@ class Reader:
                 "result": cut(results.get(call.get("id"), ""), TOOL_CHARACTERS_MAX),
             }
 
-    def messages(self, key: str, start: int, backwards: bool = False) -> Iterator[tuple[int, Json]]:
+    def asides(self, key: str) -> dict[int, list[Json]]:
+        """Returns the asides by the position of the record that they follow."""
+        pending = read_asides(key)
+        placed: dict[int, list[Json]] = {}
+        previous = 0
+        for position, record in self.sessions.records(key, 0):
+            while pending and pending[0]["at_ms"] < milliseconds(record.get("timestamp")):
+                placed.setdefault(previous, []).append(pending.pop(0))
+            if not pending:
+                break
+            previous = position
+        placed.setdefault(previous, []).extend(pending)
+        return placed
+
+    def messages(
+        self, key: str, start: int, backwards: bool = False
+    ) -> Iterator[tuple[int, list[Json]]]:
+        """Yields each message with its asides, because no cursor can point between them."""
+        asides = self.asides(key)
         for position, record in self.sessions.records(key, start, backwards):
+            group = asides.get(position, [])
             if author := author_of(record):
                 calls = record.get("tool_calls")
-                message = {
+                message = as_seen(record) | {
                     "author": author,
                     "at_ms": milliseconds(record.get("timestamp")),
-                    "text": cut(text_of(record), TEXT_CHARACTERS_MAX),
                     "tool_calls": list(self.tool_calls(key, position, calls)) if calls else [],
                 }
                 if author == "owner":
                     message["undelivered"] = undelivered().get(record[BY_OWNER], "")
-                yield position, message
+                group.insert(0, message)
+            if group:
+                yield position, group
+
+    def file(self, request: Json) -> Json:
+        with suppress(OSError):
+            path = (MEDIA / request["file"]).resolve()
+            if path.is_relative_to(MEDIA.resolve()) and path.is_file():
+                with path.open("rb") as file:
+                    file.seek(request["offset"])
+                    part = file.read(RULES["desk"]["file_part_bytes"])
+                return {"data": base64.b64encode(part).decode(), "size": path.stat().st_size}
+        raise Refusal("refused", "it no longer has this file")
+
+    def rank(self, session: Session) -> tuple[int, str]:
+        return session.updated_ms + WAITING_RANK * (session.key in self.waits), session.key
 
     def latest(self, request: Json) -> Json:
         start = parse_cursor(request["cursor"], LAST_POSITION)
         found = self.sessions.of_guest(request["guest"])
-        found.sort(key=lambda it: (it.updated_ms, it.key), reverse=True)
+        found.sort(key=self.rank, reverse=True)
         page: list[Json] = []
         reply = {"conversations": page, "total": len(found), "blocked": sorted(self.blocked)}
         room = LIST_BYTES
-        for session in (it for it in found if (it.updated_ms, it.key) <= start):
+        for session in (it for it in found if self.rank(it) <= start):
             if len(page) == request["limit"] or room < 0:
-                return reply | {"next": f"{session.updated_ms} {session.key}"}
+                return reply | {"next": f"{self.rank(session)[0]} {session.key}"}
             page.append(self.describe(session))
             room -= size(page[-1])
         return reply
@@ -143,11 +215,11 @@ class Reader:
         page: list[Json] = []
         reply: Json = {"conversation": self.describe(session), "messages": page}
         room = PAGE_BYTES
-        for position, message in self.messages(session.key, start, backwards=True):
-            if len(page) == request["limit"] or room < 0:
+        for position, group in self.messages(session.key, start, backwards=True):
+            if page and (len(page) + len(group) > request["limit"] or room < 0):
                 return reply | {"next": str(position)}
-            page.insert(0, message)
-            room -= size(message)
+            page[:0] = group
+            room -= sum(map(size, group))
         return reply
 
     def export(self, request: Json) -> Json:
@@ -160,14 +232,14 @@ class Reader:
             # Each row of CSV repeats these names.
             names = len(json.dumps([session.key, session.guest, session.name]))
             page: list[Json] = []
-            for position, message in self.messages(session.key, start * (session.key == first)):
+            for position, group in self.messages(session.key, start * (session.key == first)):
                 if room < 0:
                     return {"transcripts": transcripts, "next": f"{position} {session.key}"}
                 if not page:
                     transcripts.append({"conversation": self.describe(session), "messages": page})
                     room -= size(transcripts[-1])
-                page.append(message)
-                room -= size(message) + names * (1 + len(message["tool_calls"]))
+                page += group
+                room -= sum(size(it) + names * (1 + len(it["tool_calls"])) for it in group)
         return {"transcripts": transcripts}
 
     def count(self, request: Json) -> Json:
@@ -230,6 +302,7 @@ def answer(request: Json) -> Json:
         "read": Reader.read,
         "export": Reader.export,
         "count": Reader.count,
+        "file": Reader.file,
     }
     if request["op"] not in reads:
         return ask_gateway(request)

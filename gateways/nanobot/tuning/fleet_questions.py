@@ -128,12 +128,14 @@ class Inbox:
             await self.store.written()
             await self.agent.bus.publish_inbound(message)
             return
+        # A channel that reconnects cancels its tasks.
+        await asyncio.shield(self.ask(message, key))
+
+    def ask(self, message: Any, key: str) -> asyncio.Task[None]:
         message.metadata = message.metadata | {KEY: key}
         fields = storable(message, "sender_id", "session_key_override")
         entry = {"at": time.time(), "attempt": 1, "message": fields}
-        question = self.keep(message, self.store.new_path("questions"), entry)
-        # A channel that reconnects cancels its tasks.
-        await asyncio.shield(spawn(self.publish(question)))
+        return spawn(self.publish(self.keep(message, self.store.new_path("questions"), entry)))
 
     def keep(self, message: Any, path: Path, entry: dict[str, Any]) -> Question:
         # Only nanobot 0.3 can put all chats into one session.

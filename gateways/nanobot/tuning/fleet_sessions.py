@@ -1,15 +1,18 @@
 """Reads nanobot's SQLite file of sessions, without nanobot's modules, which load slowly."""
 
+import hashlib
 import json
 import re
 import sqlite3
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fleet_bot import person_of
+from fleet_bot import BOT, person_of
+from fleet_rules import RULES
 
 Json = dict[str, Any]
 
@@ -17,6 +20,7 @@ DATA: Path = Path.home() / ".nanobot"
 CONTROLS: Path = DATA / "inbox/controls.json"
 ANSWERS: Path = DATA / "inbox/answers"
 UNSENT: Path = DATA / "inbox/unsent.json"
+WAITS: Path = DATA / "inbox/waits.json"
 ACCOUNTS: Path = DATA / "inbox/accounts.json"
 # The tuning's keys: the guest in a session's metadata, and the mark of an owner's message.
 GUEST: str = "fleet_guest"
@@ -24,8 +28,8 @@ BY_OWNER: str = "_fleet_owner"
 # The cluster's names for nanobot's channels.
 CHANNEL_NAMES: dict[str, str] = {"email": "mail", "websocket": "api"}
 JOBS: tuple[str, ...] = ("cli", "cron", "dream", "heartbeat", "subagent", "system")
-# The node's trials use the session `fleet-cluster-test`, whose `{session_uuid}` this key has.
-TRIALS: str = "websocket:6be83ac6-2044-4b68-87ae-dc278d018947"
+# The keys of the node's trials and tests begin like this.
+TRIALS: str = "websocket:6be83ac6-2044-4b68-87ae-"
 # The sender of each turn that a scheduled job begins.
 JOB_SENDER: str = "cron"
 # nanobot writes records with these keys for the model, and no guest has seen them.
@@ -105,7 +109,7 @@ def text_of(record: Json) -> str:
 
 def author_of(record: Json) -> str:
     """Returns an empty text for a record that is no message of the chat."""
-    if any(map(record.get, HIDING_KEYS)):
+    if any(map(record.get, HIDING_KEYS)) or text_of(record) == RULES["desk"]["hand_back"]:
         return ""
     if record.get(BY_OWNER):
         return "owner"
@@ -114,6 +118,22 @@ def author_of(record: Json) -> str:
 
 def decoded(record: str | bytes) -> str:
     return zlib.decompress(record).decode() if isinstance(record, bytes) else record
+
+
+def read_waits() -> dict[str, Json]:
+    with suppress(FileNotFoundError, ValueError, TypeError):
+        return dict(json.loads(WAITS.read_text())) if "call_person" in BOT.tools else {}
+    return {}
+
+
+def asides_path(key: str) -> Path:
+    return DATA / "inbox/asides" / f"{hashlib.sha256(key.encode()).hexdigest()[:20]}.json"
+
+
+def read_asides(key: str) -> list[Json]:
+    with suppress(FileNotFoundError, ValueError, TypeError):
+        return list(json.loads(asides_path(key).read_text()))
+    return []
 
 
 def stores() -> list[Path]:
@@ -142,7 +162,7 @@ class Sessions:
         rows = self.db.execute(f"{SESSIONS} {condition}", values) if self.exists else []
         for key, updated, noted in rows:
             channel, _, place = key.partition(":")
-            if place and channel not in JOBS and key != TRIALS:
+            if place and channel not in JOBS and not key.startswith(TRIALS):
                 it = json.loads(noted) if noted else guess_guest(channel, place)
                 about = (it["chat"], true_guest(key, it["guest"]), it["name"], it["route"])
                 yield Session(key, milliseconds(updated), channel, *about)

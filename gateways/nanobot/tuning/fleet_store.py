@@ -9,6 +9,8 @@
 | `guests.json` | the number of each guest's messages on one day |
 | `accounts.json` | the bot's public name at Telegram |
 | `controls.json` | blocked guests, and sessions that a person has taken over |
+| `waits.json` | the sessions whose guests wait for a person |
+| `asides/HASH.json` | texts of one chat that its session lacks |
 | `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
 
