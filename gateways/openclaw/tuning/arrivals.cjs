@@ -13,6 +13,7 @@ const { textOf } = require("./transcript.cjs");
  * @property {string} [senderId]
  * @property {string} [senderName]
  * @property {{ path?: string, contentType?: string }[]} [media]
+ * @property {{ to?: string, threadId?: string }} chat
  * @property {boolean} [isAdmitted] whether OpenClaw has found that the message is no repeat
  */
 
@@ -40,10 +41,12 @@ const remove = (key, id) => replace(key, allIn(key).filter((it) => it.id !== id)
 const clear = (key) => replace(key, []);
 
 /** @type {(context: Record<string, any>) => void} No hook has the name and the files this early. */
-function note({ SessionKey, MessageSidFull, MessageSid, SenderName, media }) {
+function note(context) {
+  const { SessionKey, MessageSidFull, MessageSid, SenderName, media } = context;
+  const chat = { to: context.OriginatingTo ?? context.To, threadId: context.MessageThreadId };
   const id = MessageSidFull ?? MessageSid;
   const files = media?.map(({ path, contentType }) => ({ path, contentType }));
-  const arrival = { id, atMs: Date.now(), text: "", senderName: SenderName, media: files };
+  const arrival = { id, atMs: Date.now(), text: "", senderName: SenderName, media: files, chat };
   if (allIn(SessionKey).some((it) => it.id === id)) return;
   replace(SessionKey, [...allIn(SessionKey), arrival]);
 }

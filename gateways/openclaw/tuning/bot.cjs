@@ -9,6 +9,8 @@
  * @property {number} guest_messages_per_day
  * @property {number} [forget_after_s]
  * @property {string} [transcription]
+ * @property {string} [notice]
+ * @property {string[]} [tools] the tools that the node carries out
  * @property {Record<string, string[]>} me the owner's ids by channel
  */
 
@@ -19,4 +21,6 @@ const HAS_GUESTS = BOT !== undefined && BOT.audience !== "me";
 /** @type {(...abilities: string[]) => boolean} */
 const allowsAny = (...abilities) => abilities.some((it) => BOT.allow.includes(it));
 
-module.exports = { BOT, HAS_GUESTS, allowsAny };
+const CALLS_PERSON = BOT?.tools?.includes("call_person") === true;
+
+module.exports = { BOT, CALLS_PERSON, HAS_GUESTS, allowsAny };

@@ -2,13 +2,15 @@
 "use strict";
 const { BOT } = require("./bot.cjs");
 const { outbox } = require("./delivery.cjs");
+const { endWait } = require("./desk.cjs");
 const { eraseGuest, sessionsOf } = require("./erasure.cjs");
 const { CHANGE_METHOD } = require("./gateway-client.cjs");
 const { comparable } = require("./guest-ids.cjs");
+const { handBack, resumeDuties } = require("./hand-back.cjs");
 const { Refusal, toResponse } = require("./refusal.cjs");
 const retention = require("./retention.cjs");
 const { blocks } = require("./silence.cjs");
-const { answer, endTurns, handBack, storeArrivals, takeOver } = require("./takeover.cjs");
+const { answer, endTurns, storeArrivals, takeOver } = require("./takeover.cjs");
 
 const BLOCKS_MAX = 1000;
 const QUEUED_MAX = 32;
@@ -37,6 +39,7 @@ async function block({ guest }) {
     await endTurns(key);
     await storeArrivals(key);
     outbox().drop(key);
+    endWait(key);
   }
 }
 
@@ -46,6 +49,7 @@ const CHANGES = {
   block,
   erase: eraseGuest,
   hand_back: handBack,
+  say: answer,
   take_over: takeOver,
   unblock: async ({ guest }) => blocks().deleteOrThrow(comparable(guest)),
 };
@@ -63,6 +67,7 @@ function register(api) {
   api.registerGatewayMethod(CHANGE_METHOD, async ({ params, respond }) => {
     respond(true, await change(params).catch(toResponse));
   }, { scope: "operator.admin" });
+  api.on("gateway_start", resumeDuties);
   if (BOT.forget_after_s) api.on("gateway_start", () => retention.start(inOrder));
 }
 

@@ -1,9 +1,13 @@
 // Answers the requests that list, read, export and count conversations.
 "use strict";
+const fs = require("node:fs");
+
 const { accountNames } = require("./accounts.cjs");
+const asides = require("./asides.cjs");
 const { comparable, isJob, split } = require("./guest-ids.cjs");
 const { Refusal } = require("./refusal.cjs");
-const { blocks, isBlocked, takeovers } = require("./silence.cjs");
+const { desk: DESK } = require("./rules.json");
+const { blocks, isBlocked, takeovers, waits } = require("./silence.cjs");
 const { Activity, cut, shownText, toMessages } = require("./transcript.cjs");
 
 /**
@@ -17,6 +21,8 @@ const PREVIEW_MAX = 200;
 const ID_BYTES_MAX = 512;
 // A name that lies further back would slow the list down.
 const NAME_DEPTH = 50;
+// Added to the time of a waiting guest's conversation, which then sorts first.
+const WAITING_RANK = 1e14;
 
 class Page {
   #bytes = 0;
@@ -48,8 +54,12 @@ function parseCursor(cursor) {
 
 /** @type {(a: Session, b: Session) => number} */
 const byKey = (a, b) => Number(a.key > b.key) - Number(a.key < b.key);
-/** @type {(a: Session, b: Session) => number} */
-const newestFirst = (a, b) => b.updatedMs - a.updatedMs || byKey(a, b);
+/** @type {(a: Session & { rank: number }, b: Session & { rank: number }) => number} */
+const urgentFirst = (a, b) => b.rank - a.rank || byKey(a, b);
+
+/** @type {(store: Store, session: Session) => import("./transcript.cjs").Message[]} */
+const chatOf = (store, session) =>
+  asides.mergeInto(session.key, toMessages(store.allEntries(session)));
 
 /** @type {(sessions: Session[], guest?: string) => Session[]} */
 const conversationsOf = (sessions, guest) => sessions.filter((it) =>
@@ -77,21 +87,24 @@ function describe(store, session) {
     preview: cut(preview, PREVIEW_MAX),
     is_taken_over: takeovers().all.has(session.key),
     is_blocked: isBlocked(session.guest),
+    waits_since_ms: waits().all.get(session.key)?.atMs,
+    wait_reason: waits().all.get(session.key)?.reason,
   };
 }
 
 /** @type {Read} */
 function list(store, { guest, limit, cursor }) {
-  const { position: updatedMs = Infinity, key } = parseCursor(cursor) ?? {};
-  const all = conversationsOf(store.sessions(), guest);
-  const rest = all.filter((it) => newestFirst(it, { updatedMs, key }) > 0).sort(newestFirst);
+  const { position: rank = Infinity, key } = parseCursor(cursor) ?? {};
+  const all = conversationsOf(store.sessions(), guest)
+    .map((it) => ({ ...it, rank: it.updatedMs + (waits().all.has(it.key) ? WAITING_RANK : 0) }));
+  const rest = all.filter((it) => urgentFirst(it, { rank, key }) > 0).sort(urgentFirst);
   const described = rest.values().take(limit).map((it) => describe(store, it));
   const conversations = new Page().take(described);
-  const last = conversations.at(-1);
+  const last = rest[conversations.length - 1];
   return {
     conversations,
     total: all.length,
-    next: conversations.length < rest.length ? `${last.updated_ms} ${last.id}` : "",
+    next: conversations.length < rest.length ? `${last.rank} ${last.key}` : "",
     blocked: [...blocks().all.values()].map((it) => it.guest),
   };
 }
@@ -99,7 +112,7 @@ function list(store, { guest, limit, cursor }) {
 /** @type {Read} */
 function read(store, { conversation = "", limit, cursor }) {
   const session = store.session(conversation);
-  const rest = toMessages(store.allEntries(session)).slice(0, parseCursor(cursor)?.position);
+  const rest = chatOf(store, session).slice(0, parseCursor(cursor)?.position);
   const messages = new Page().take(rest.slice(-limit).reverse()).reverse();
   const earlier = rest.length - messages.length;
   const next = earlier > 0 ? `${earlier} ${session.key}` : "";
@@ -115,7 +128,7 @@ function exportAll(store, { guest, cursor }) {
   for (const session of all.filter((it) => it.key >= key).sort(byKey)) {
     if (page.isFull) return { transcripts, next: `0 ${session.key}` };
     const first = session.key === key ? position : 0;
-    const rest = toMessages(store.allEntries(session)).slice(first);
+    const rest = chatOf(store, session).slice(first);
     const [conversation] = page.take([describe(store, session)]);
     const messages = page.take(rest);
     transcripts.push({ conversation, messages });
@@ -138,4 +151,14 @@ function count(store, { periods = [] }) {
   return { periods: activities, accounts: accountNames() };
 }
 
-module.exports = { list, read, export: exportAll, count };
+/** @type {Read} OpenClaw has a guest's file twice, and the name of the copy has a prefix. */
+function file(_, { file: id, offset }) {
+  const path = `${process.env.HOME}/.openclaw/media/inbound/${id.replace(/^input-/, "")}`;
+  const found = !id.includes("/") && fs.lstatSync(path, { throwIfNoEntry: false });
+  if (!found || !found.isFile()) throw new Refusal("refused", "it no longer has this file");
+  const part = Buffer.alloc(DESK.file_part_bytes);
+  const length = fs.readSync(fs.openSync(path), part, { position: offset });
+  return { data: part.toString("base64", 0, length), size: found.size };
+}
+
+module.exports = { list, read, file, export: exportAll, count };

@@ -8,8 +8,10 @@ const fs = require("node:fs");
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const arrivals = require("./arrivals.cjs");
+const asides = require("./asides.cjs");
 const { HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { isSendingIn, outbox } = require("./delivery.cjs");
+const { endWait } = require("./desk.cjs");
 const rows = require("./erasure-rows.cjs");
 const { callGateway } = require("./gateway-client.cjs");
 const { comparable, isJob, split } = require("./guest-ids.cjs");
@@ -106,7 +108,9 @@ async function eraseSession(session) {
     for (const { message } of store.allEntries(session)) deleteMedia(message.__openclaw?.media);
   });
   await endSends(session.key);
-  for (const records of [Records.of("model-texts"), takeovers()]) {
+  asides.erase(session.key);
+  endWait(session.key);
+  for (const records of [Records.of("model-texts"), Records.of("hand-backs"), takeovers()]) {
     records.erase(({ id }) => id === session.key);
   }
   await eraseInChannel(session.guest, false);

@@ -14,15 +14,15 @@ const LOGIN = {
   client: { id: "gateway-client", version: "0.1.0", platform: "linux", mode: "backend" },
 };
 
-/** @type {(method: string, params: object) => Promise<any>} */
-async function callGateway(method, params) {
+/** @type {(method: string, params: object, limitMs?: number) => Promise<any>} */
+async function callGateway(method, params, limitMs = TIMEOUT_MS) {
   const config = fs.readFileSync(`${process.env.HOME}/.openclaw/openclaw.json`, "utf8");
   const { port, auth: { token } } = JSON.parse(config).gateway;
   // The WebSocket of Node.js would follow the gateway's settings for a proxy.
   const createConnection = () => net.connect(port, "127.0.0.1");
   const socket = new (require("ws"))(`ws://127.0.0.1:${port}/`, { createConnection });
   const send = (id, params) => socket.send(JSON.stringify({ type: "req", id, method: id, params }));
-  const options = { close: ["close"], signal: AbortSignal.timeout(TIMEOUT_MS) };
+  const options = { close: ["close"], signal: AbortSignal.timeout(limitMs) };
   try {
     for await (const [data] of on(socket, "message", options)) {
       const { event, id, ok, payload, error } = JSON.parse(data);
@@ -30,7 +30,8 @@ async function callGateway(method, params) {
         throw new Refusal(error.code === "UNAVAILABLE" ? "not_now" : "refused", error.message);
       }
       if (event === "connect.challenge") send("connect", { ...LOGIN, auth: { token } });
-      if (id === method) return payload;
+      // A turn answers twice.
+      if (id === method && payload?.status !== "accepted") return payload;
       if (id !== "connect") continue;
       if (method === CHANGE_METHOD && !payload.features.methods.includes(method)) {
         throw new Refusal("unsupported", "the gateway has started without the current tuning " +

@@ -2,7 +2,7 @@
 "use strict";
 
 const CHAT_KEY = /^([^:]+):(?:[^:]+:)?(?:direct|group|channel):(.+?)(?::(?:thread|topic):.*)?$/;
-const JOB_KEY = /^(cron|subagent|acp|internal-session-effects):|:heartbeat$|^fleet-cluster-test$/;
+const JOB_KEY = /^(cron|subagent|acp|internal-session-effects):|:heartbeat$|^fleet-cluster-test/;
 
 /** @type {(key: string) => string} */
 const nameOf = (key) => key.replace(/^agent:[^:]+:/, "");

@@ -6,12 +6,15 @@
 const fs = require("node:fs");
 const path = require("node:path");
 const arrivals = require("./arrivals.cjs");
+const asides = require("./asides.cjs");
 const { bookOf } = require("./books.cjs");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { DailyLimit, GUESTS_MAX } = require("./guest-limit.cjs");
 const prompt = require("./guest-prompt.cjs");
 const replies = require("./guest-replies.cjs");
+const { notes: NOTES } = require("./rules.json");
 const { isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
+const { cut } = require("./transcript.cjs");
 const transcription = require("./transcription.cjs");
 
 const { HOME } = process.env;
@@ -79,7 +82,7 @@ async function countMessage({ channel, senderId, sessionKey, messageId }) {
 async function claimMessage(message) {
   const { channel, senderId, sessionKey } = message;
   if (channel === "webchat") return undefined;
-  const { id, media } = arrivals.admit(message);
+  const { id, media, text, chat } = arrivals.admit(message);
   const entry = bookOf(channel).take(senderId, id, sessionKey);
   const leave = (reason) => bookOf(channel).close(reason, (it) => it === entry);
   const isDropped = isBlocked(`${channel}:${senderId}`);
@@ -92,7 +95,14 @@ async function claimMessage(message) {
     return { handled: true };
   }
   const claim = isDropped ? { handled: true } : HAS_GUESTS && (await countMessage(message));
-  if (!claim) return undefined;
+  if (!claim) {
+    if (BOT.notice && chat.to) require("./desk.cjs").giveNotice(sessionKey, { channel, ...chat });
+    return undefined;
+  }
+  if (claim.text) {
+    const asked = { author: "guest", text: cut(text, NOTES.characters_max) };
+    asides.add(sessionKey, asked, { author: "bot", kind: "limit", text: claim.text });
+  }
   leave(isDropped ? "blocked" : "limit");
   arrivals.remove(sessionKey, id);
   // No transcript names these files, so no erasure would find them.
@@ -129,6 +139,7 @@ function register(api) {
   api.on("before_message_write", arrivals.noteStored);
   api.on("llm_output", ({ usage }, run) => limit?.addUsage(payers.get(run.sessionKey), usage));
   replies.register(api);
+  if (BOT.tools) require("./tools.cjs").register(api);
   if (BOT.transcription) transcription.register(api);
   if (!HAS_GUESTS) return;
   // These traces would be nine tenths of the database, which each erasure writes anew.

@@ -5,6 +5,7 @@ const { hash } = require("node:crypto");
 const { bookOf } = require("./books.cjs");
 const { BOT } = require("./bot.cjs");
 const { outbox } = require("./delivery.cjs");
+const { reportWaits } = require("./desk.cjs");
 const { importSdk } = require("./helpers.cjs");
 const retention = require("./retention.cjs");
 const { TURN_EVENTS, listUnanswered, noteEvent } = require("./unanswered.cjs");
@@ -47,6 +48,7 @@ function addDelivery(channels, applied) {
       const [oldest] = own;
       const spooledMs = Math.min(...own.map((it) => it.spooledMs ?? Infinity));
       account.fleet = {
+        ...(id === accountOf({}, accounts) && reportWaits(channel)),
         counts: BOT && id === accountOf({}, accounts) ? bookOf(channel).report(spooledMs) : undefined,
         promised: PROMISED.includes(channel) && applied.includes(channel),
         unanswered: own.length,

@@ -112,10 +112,15 @@ class SessionStore {
     return [...new Map(all.map((it) => [it.key, it])).values()];
   }
 
+  /** @type {(key: string) => Session | undefined} */
+  find(key) {
+    const query = `${SESSIONS} WHERE session_key = ? GROUP BY session_key`;
+    return this.#list("schema_meta", query, key)[0];
+  }
+
   /** @type {(key: string) => Session} */
   session(key) {
-    const query = `${SESSIONS} WHERE session_key = ? GROUP BY session_key`;
-    const [session] = this.#list("schema_meta", query, key);
+    const session = this.find(key);
     if (!session) throw new Refusal("not_found", "the gateway has no such conversation");
     return session;
   }

@@ -1,6 +1,6 @@
 // Knows where a bot must be silent: to blocked guests, and in the chats that its owner has taken.
 "use strict";
-const { BOT } = require("./bot.cjs");
+const { BOT, CALLS_PERSON } = require("./bot.cjs");
 const { comparable, guestOf } = require("./guest-ids.cjs");
 const { Records } = require("./records.cjs");
 
@@ -24,6 +24,9 @@ const NONE = { all: new Map() };
 const blocks = () => (BOT ? Records.of("blocks") : NONE);
 /** @type {() => Records<Takeover>} */
 const takeovers = () => (BOT ? Records.of("takeovers") : NONE);
+/** @type {() => Records<{ id: string, atMs: number, guest: string, reason: string }>} */
+const waits = () => (CALLS_PERSON ? Records.of("waits") : NONE);
+
 /** @type {Set<string>} Guests who count as blocked until their erasure ends. */
 const erasing = new Set();
 
@@ -37,4 +40,4 @@ const isSilentIn = (key = "") => takeovers().all.has(key) || isBlocked(guestOf(k
 const isSilentTo = (guest) =>
   isBlocked(guest) || takeovers().all.values().some((it) => it.guest === comparable(guest));
 
-module.exports = { blocks, erasing, isBlocked, isSilentIn, isSilentTo, takeovers };
+module.exports = { blocks, erasing, isBlocked, isSilentIn, isSilentTo, takeovers, waits };

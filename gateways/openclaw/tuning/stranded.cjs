@@ -8,8 +8,10 @@ const { outbox } = require("./delivery.cjs");
 const { checkReply } = require("./guest-replies.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { AGE_MAX_MS } = require("./outbox.cjs");
+const { Records } = require("./records.cjs");
 
 const AGENTS = `${process.env.HOME}/.openclaw/agents`;
+const ENDED = { status: "done", abortedLastRun: false, restartRecoveryDeliveryContext: undefined };
 
 /** @type {Promise<void> | undefined} */
 let rescued;
@@ -57,6 +59,10 @@ async function rescueAll() {
     try {
       const { listSessionEntries, patchSessionEntry } = await importSdk("session-store-runtime");
       const all = listSessionEntries({ agentId, readOnly: true, hydrateSkillPromptRefs: false });
+      // `hand-back.cjs` runs these turns again, and a second run could call a tool twice.
+      for (const { sessionKey } of all.filter((it) => Records.of("hand-backs").all.has(it.sessionKey))) {
+        await patchSessionEntry({ agentId, sessionKey, update: () => ENDED, preserveActivity: true });
+      }
       for (const { sessionKey } of all.filter(({ entry }) => owesAnswer(entry))) {
         const update = (entry) => (owesAnswer(entry) ? rescue(agentId, sessionKey, entry) : null);
         await patchSessionEntry({ agentId, sessionKey, update, preserveActivity: true });
@@ -67,10 +73,13 @@ async function rescueAll() {
   }
 }
 
+/** @type {() => Promise<void>} */
+const rescueOnce = () => (rescued ??= rescueAll());
+
 /** @type {(mark: Function) => Function} */
 const markStartupOrphanedMainSessionsForRecovery = (mark) => async (...call) => {
-  await (rescued ??= rescueAll());
+  await rescueOnce();
   return mark(...call);
 };
 
-module.exports = { markStartupOrphanedMainSessionsForRecovery };
+module.exports = { rescueOnce, markStartupOrphanedMainSessionsForRecovery };

@@ -5,18 +5,20 @@ const { hash, randomUUID } = require("node:crypto");
 const arrivals = require("./arrivals.cjs");
 const { closeSession } = require("./books.cjs");
 const { outbox } = require("./delivery.cjs");
+const { beginWait, endWait } = require("./desk.cjs");
 const { callGateway } = require("./gateway-client.cjs");
 const { comparable } = require("./guest-ids.cjs");
 const { importSdk } = require("./helpers.cjs");
+const { Records } = require("./records.cjs");
 const { Refusal } = require("./refusal.cjs");
 const { SessionStore } = require("./session-store.cjs");
-const { takeovers } = require("./silence.cjs");
+const { isBlocked, takeovers } = require("./silence.cjs");
 const { OWNER, OWNER_KEY } = require("./transcript.cjs");
-const { noteAborted } = require("./unanswered.cjs");
+const { isInTurn, noteAborted } = require("./unanswered.cjs");
 const { noteUnsent } = require("./unsent.cjs");
 
 const TAKEOVERS_MAX = 1000;
-const ANSWERED_MAX = 100;
+const SAID_MAX = 2000;
 const NO_TOKENS = { input: 0, output: 0, cacheRead: 0, cacheWrite: 0 };
 
 /** @type {(sessionKey: string) => Promise<{ target: Record<string, string>, chat: any }>} */
@@ -45,6 +47,8 @@ async function storeArrivals(key) {
       __openclaw: { senderId, senderName, media },
     });
     arrivals.remove(key, id);
+    const guest = takeovers().all.get(key)?.guest;
+    if (guest && !isBlocked(guest)) beginWait(key, guest);
   }
 }
 
@@ -71,20 +75,23 @@ async function takeOver({ conversation: key }) {
   await storeArrivals(key);
 }
 
-/** @type {(request: { conversation: string }) => Promise<void>} */
-async function handBack({ conversation: key }) {
-  if (takeovers().all.has(key)) await storeArrivals(key);
-  else SessionStore.read((store) => store.session(key));
-  takeovers().deleteOrThrow(key);
-}
+/** @type {() => Records<{ id: string, atMs: number }>} The requests whose texts have left. */
+const said = () => Records.of("said");
 
 /** @type {(request: Record<string, string>) => Promise<void>} */
-async function answer({ conversation: key, text, request_id: requestId }) {
-  SessionStore.read((store) => store.session(key));
+async function answer({ op, conversation: key, text, request_id: requestId }) {
+  const { guest } = SessionStore.read((store) => store.session(key));
   const takeover = takeovers().all.get(key);
-  if (!takeover) throw new Refusal("not_taken_over", "the bot still answers in this chat");
   const id = hash("sha1", `${key} ${requestId || randomUUID()}`);
-  if (takeover.answered.includes(id)) return;
+  // Release 0.5.0 has kept the ids with the takeover.
+  if (said().all.has(id) || takeover?.answered.includes(id)) return;
+  if (op === "answer") {
+    if (!takeover) throw new Refusal("not_taken_over", "the bot still answers in this chat");
+  } else if (isBlocked(guest) || !(await locate(key)).chat?.to) {
+    throw new Refusal("unsupported", "this guest is blocked, or has no chat service");
+  } else if (isInTurn(key)) {
+    throw new Refusal("not_now", "it is answering this guest");
+  }
   const { target: { agentId }, chat } = await locate(key);
   noteUnsent(id);
   await append(key, {
@@ -94,7 +101,9 @@ async function answer({ conversation: key, text, request_id: requestId }) {
   });
   const payloads = [{ text }];
   outbox().post(id, { accountId: "default", ...chat, payloads, session: { agentId, key } });
-  takeovers().put({ ...takeover, answered: [...takeover.answered, id].slice(-ANSWERED_MAX) });
+  if (op === "answer") endWait(key);
+  said().put({ id, atMs: Date.now() });
+  said().trim(0, SAID_MAX);
 }
 
-module.exports = { answer, endTurns, handBack, storeArrivals, takeOver };
+module.exports = { answer, endTurns, locate, storeArrivals, takeOver };

@@ -1,5 +1,7 @@
 // Turns OpenClaw's transcripts into the messages that an owner reads, and counts them.
 "use strict";
+const { BOT, HAS_GUESTS } = require("./bot.cjs");
+const { desk: DESK } = require("./rules.json");
 const { undelivered } = require("./unsent.cjs");
 
 /**
@@ -13,6 +15,8 @@ const { undelivered } = require("./unsent.cjs");
  * @property {string} text
  * @property {ToolCall[]} tool_calls
  * @property {string} [undelivered]
+ * @property {string} [kind]
+ * @property {{ id: string, media_type: string }[]} [files]
  */
 
 /** The owner's answers have these keys in place of a model's. */
@@ -40,9 +44,18 @@ const textOf = (message) => typeof message.content === "string"
   ? message.content
   : blocksOf(message, "text").map((it) => it.text).join("\n");
 
+/** @type {(message: Entry["message"]) => boolean} The tuning gives a failed turn that text. */
+const isApology = (message) => message.stopReason === "error" && textOf(message) === BOT?.apology;
+
+/** @type {(message: Entry["message"]) => Message["files"]} */
+const filesOf = (message) => (message.__openclaw?.media ?? []).filter((it) => it.path ?? it.url)
+  .map((it) => ({ id: (it.path ?? it.url).split("/").at(-1), media_type: it.contentType ?? "" }));
+
 /** @type {(message: Entry["message"]) => Message["author"] | undefined} */
-function authorOf({ role, display, provenance, provider, stopReason }) {
-  if (display === false) return undefined;
+function authorOf(message) {
+  const { role, display, provenance, provider, stopReason } = message;
+  if (display === false || textOf(message) === DESK.hand_back) return undefined;
+  if (isApology(message)) return "bot";
   // OpenClaw writes as a user, too, for example to resume a turn.
   if (role === "user" && (!provenance || provenance.kind === "external_user")) return "guest";
   if (role !== "assistant" || ["error", "aborted"].includes(stopReason)) return undefined;
@@ -71,6 +84,10 @@ function toMessages(entries) {
     const text = cut(shownText(message), TEXT_MAX);
     const blocks = blocksOf(message, "toolCall");
     if (!author || (!text && blocks.length === 0)) continue;
+    // OpenClaw has tried the turn again, so the guest has not read that apology.
+    if (author === "bot" && message.provider !== "openclaw" && messages.at(-1)?.kind === "apology") {
+      messages.at(-1).text = "";
+    }
     const last = messages.at(-1);
     // OpenClaw also notes the delivery of a text, as the provider "openclaw".
     if (message.provider === "openclaw" && last?.author === "bot" && last.text.includes(text)) {
@@ -88,11 +105,24 @@ function toMessages(entries) {
       messages.at(-1).tool_calls.push(calls.get(id));
     }
     Object.assign(messages.at(-1), { at_ms: atMs, text, [IS_REMARK]: blocks.length > 0 });
+    const step = HAS_GUESTS && blocks.length > 0 ? "step" : undefined;
+    messages.at(-1).kind = isApology(message) ? "apology" : step;
+    if (author === "guest") messages.at(-1).files = filesOf(message);
     if (message.idempotencyKey?.startsWith(OWNER_KEY)) {
       messages.at(-1).undelivered = undelivered(message.idempotencyKey.slice(OWNER_KEY.length));
     }
   }
   return messages;
+}
+
+/** @type {(newestFirst: Iterable<Entry>) => Entry["message"][]} Returns those without an answer. */
+function openMessages(newestFirst) {
+  const open = [];
+  for (const { message } of newestFirst) {
+    if (authorOf(message) === "guest") open.push(message);
+    else if (shownText(message) && !isApology(message) && !blocksOf(message, "toolCall")[0]) break;
+  }
+  return open;
 }
 
 /** Counts guests, messages and answers in one period. */
@@ -112,14 +142,14 @@ class Activity {
   /** @type {(guest: string, messages: Message[]) => void} */
   add(guest, messages) {
     let askedMs;
-    for (const { author, at_ms: atMs, text, [IS_REMARK]: isRemark } of messages) {
+    for (const { author, at_ms: atMs, text, kind, [IS_REMARK]: isRemark } of messages) {
       const isInside = atMs >= this.#period.from_ms && atMs < this.#period.to_ms;
       if (author === "guest") {
         askedMs ??= atMs;
         if (!isInside) continue;
         this.#guests.add(guest);
         this.#messages += 1;
-      } else if (text && !isRemark && askedMs !== undefined) {
+      } else if (text && !isRemark && !kind && askedMs !== undefined) {
         if (isInside) this.#waitsMs.push(Math.max(0, atMs - askedMs));
         askedMs = undefined;
       }
@@ -138,4 +168,4 @@ class Activity {
   }
 }
 
-module.exports = { Activity, OWNER, OWNER_KEY, cut, shownText, textOf, toMessages };
+module.exports = { Activity, OWNER, OWNER_KEY, cut, openMessages, shownText, textOf, toMessages };

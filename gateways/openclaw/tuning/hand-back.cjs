@@ -1,0 +1,93 @@
+// @ts-check
+// Ends a takeover, and answers the messages that the owner has left open.
+//
+// OpenClaw has finished with these messages, so a record keeps the duty until the outbox has the answer.
+"use strict";
+
+const { AsyncLocalStorage } = require("node:async_hooks");
+const { randomUUID } = require("node:crypto");
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { BOT, CALLS_PERSON } = require("./bot.cjs");
+const { outbox } = require("./delivery.cjs");
+const { endWait } = require("./desk.cjs");
+const { callGateway } = require("./gateway-client.cjs");
+const { awaitCopy } = require("./helpers.cjs");
+const { Records } = require("./records.cjs");
+const { isPassing } = require("./refusal.cjs");
+const { desk: DESK } = require("./rules.json");
+const { SessionStore } = require("./session-store.cjs");
+const { isSilentIn, takeovers } = require("./silence.cjs");
+const { locate, storeArrivals } = require("./takeover.cjs");
+const { openMessages, shownText } = require("./transcript.cjs");
+
+/** @typedef {{ id: string, atMs: number }} Duty */
+
+const TURN_MAX_MS = 900_000;
+const ATTEMPTS_MAX = 20;
+const PAUSE_MS = 3000;
+// The turn outlasts the request that has caused it.
+const outsideRequest = AsyncLocalStorage.snapshot();
+
+/** @type {() => Records<Duty>} */
+const duties = () => Records.of("hand-backs");
+
+/** @type {(key: string) => string | undefined} Returns nothing while a message is open. */
+const lastAnswer = (key) => SessionStore.read((store) => {
+  const entries = () => store.entries(store.session(key), "DESC");
+  if (openMessages(entries()).length > 0) return undefined;
+  return entries().map(({ message }) => shownText(message)).find(Boolean) ?? "";
+});
+
+/** @type {(sessionKey: string) => Promise<string>} */
+async function takeTurn(sessionKey) {
+  const request = { message: DESK.hand_back, sessionKey, idempotencyKey: randomUUID() };
+  for (let attempt = 0; attempt < ATTEMPTS_MAX && duties().all.has(sessionKey); attempt += 1) {
+    try {
+      const last = (await callGateway("agent", request, TURN_MAX_MS)).result?.payloads?.at(-1);
+      return (!last?.isError && last?.text) || BOT.apology;
+    } catch (error) {
+      if (!isPassing(error)) break;
+      await sleep(PAUSE_MS);
+    }
+  }
+  return BOT.apology;
+}
+
+/** @type {(duty: Duty) => Promise<void>} */
+async function fulfil(duty) {
+  const { id: key, atMs } = duty;
+  try {
+    const { target: { agentId }, chat } = await locate(key);
+    // An earlier process may have ended between the turn and the outbox.
+    const text = !isSilentIn(key) && (lastAnswer(key) ?? await takeTurn(key));
+    if (duties().all.get(key) !== duty) return;
+    const batch = { accountId: "default", ...chat, payloads: [{ text }], session: { agentId, key } };
+    if (text && !isSilentIn(key)) outbox().post(`hand-back ${atMs}`, batch);
+    duties().delete(key);
+    await awaitCopy();
+  } catch (error) {
+    console.error(`${key} gets its answer only after the next start: ${error.message}`);
+  }
+}
+
+/** @type {(request: { conversation: string }) => Promise<void>} */
+async function handBack({ conversation: key }) {
+  const isTakenOver = takeovers().all.has(key);
+  if (isTakenOver) await storeArrivals(key);
+  else SessionStore.read((store) => store.session(key));
+  const isOwed = isTakenOver && CALLS_PERSON && lastAnswer(key) === undefined;
+  if (isOwed) duties().putOrThrow({ id: key, atMs: Date.now() });
+  takeovers().deleteOrThrow(key);
+  endWait(key);
+  if (isOwed) void outsideRequest(fulfil, duties().all.get(key));
+}
+
+/** @type {() => Promise<void>} */
+async function resumeDuties() {
+  await require("./stranded.cjs").rescueOnce();
+  const earlier = duties().all.values().filter((it) => it.atMs < performance.timeOrigin);
+  for (const duty of earlier) void outsideRequest(fulfil, duty);
+}
+
+module.exports = { handBack, resumeDuties };
