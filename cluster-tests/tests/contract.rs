@@ -15,6 +15,8 @@ script_tests! {
         "cluster-tests/gateways/contract openclaw guests: kinds:",
     slow_openclaw_obeys_its_owner:
         "cluster-tests/gateways/contract openclaw owners: history:",
+    slow_openclaw_supports_guests:
+        "cluster-tests/gateways/contract openclaw support:",
     slow_openclaw_fits_each_provider:
         "cluster-tests/gateways/contract openclaw providers:",
     slow_nanobot_outlasts_a_long_absence:

@@ -89,6 +89,7 @@ mod signs;
 mod start_order;
 mod stolen;
 mod stored_data;
+mod support;
 mod task_commands;
 mod tasks;
 mod tuning;

@@ -23,6 +23,7 @@ import { ROOT } from "./settings.mjs";
  * @property {{name: string, arguments: object}} [calls] a tool to call before the answer
  * @property {string} [remark] a text beside that call
  * @property {boolean} [never_ends]
+ * @property {string} [insists] calls the tool until the turn has this text
  * @property {string} [hangs_at] a text in a new message
  * @property {number} [delay_s] before the answer
  * @property {string} [hears] the text of each voice note
@@ -100,10 +101,11 @@ export class Model {
 
   /** @type {(request: Table, asked: string) => Promise<Table>} */
   async #reply(request, asked) {
-    const { text, calls, remark, never_ends, delay_s = 0 } = this.behaviour;
+    const { text, calls, remark, never_ends, insists, delay_s = 0 } = this.behaviour;
     const { ofMessage, ofCall } = PROVIDERS[this.provider] ?? {};
     const usage = { prompt_tokens: tokensOf(request), completion_tokens: 1 };
-    if (calls && (never_ends || !ABOUT_TOOLS.test(JSON.stringify(presentTurn(request))))) {
+    const isDone = RegExp(insists ?? ABOUT_TOOLS).test(JSON.stringify(presentTurn(request)));
+    if (calls && (never_ends || !isDone)) {
       return { tool: calls, ofCall, ofMessage: { ...ofMessage, content: remark }, usage };
     }
     await sleep(delay_s * 1000);

@@ -22,6 +22,7 @@ export const PROMISES = {
   reload: "the right to delegate takes effect only after a restart",
   accounts: "a bot cannot use Matrix, or its own server for Telegram",
   persons: "an owner cannot admit waiting persons",
+  catalog: "`agent tools` does not work",
   models: "GPT-6 refuses calls after a fallback, and on a route that is not native",
   guests: "bots with an audience beyond `me` do not start, or do not protect their guests",
 };

@@ -160,6 +160,7 @@ export class Scene {
     };
     channel.on("text", hear);
     Object.assign(stage.model, { behaviour: {}, calls: [] });
+    stage.shop.calls = [];
     try {
       await stage.start(merge(USUAL_AGENT, agent));
       this.before = await this.report();

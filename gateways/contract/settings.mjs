@@ -62,10 +62,14 @@ const contains = (config, part) => !isTable(part) ? config === part :
 /** @type {(runtime: Table, agent: Agent, variables: Table) => Table} */
 function withBot(runtime, { bot, config }, variables) {
   const allows = (name) => bot.audience === "me" || bot.allow.includes(name);
+  // A scene lists all tools by name, as the gateway's variable does.
+  const keyOf = (tool) => ({ search_knowledge: "knowledge", call_person: tool })[tool] ?? "tools";
+  const stated = { ...bot, tools: false };
+  for (const tool of bot.tools ?? []) stated[keyOf(tool)] = true;
   const cases = runtime.bot.cases.filter(({ audience, allowed, denied, channel, has }) =>
     (!audience || audience.includes(bot.audience)) && (!allowed || allows(allowed)) &&
     (!denied || !allows(denied)) && (!channel || bot.channels[channel]) &&
-    (!has || (bot.channels[channel] ?? bot)[has]));
+    (!has || (bot.channels[channel] ?? stated)[has]));
   const filled = cases.map((it) => {
     const { me = [], ...keys } = bot.channels[it.channel] ?? {};
     const admitted = bot.audience === "everyone" ? ["*"] : me;

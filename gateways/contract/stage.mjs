@@ -12,6 +12,7 @@ import { Internet, PROVIDER_HOSTS } from "./internet.mjs";
 import { Model } from "./model.mjs";
 import { PROVIDERS } from "./providers.mjs";
 import * as settings from "./settings.mjs";
+import { Shop } from "./shop.mjs";
 
 /**
  * @typedef {import("./settings.mjs").Table} Table
@@ -31,6 +32,7 @@ const FILES = {
 
 export class Stage {
   model = new Model();
+  shop = new Shop();
   /** @type {Record<string, any>} */
   channels = {};
   /** @type {Agent} */
@@ -65,6 +67,7 @@ export class Stage {
     this.#modelUrl = await serve((request, response) =>
       this.model.serve(request, response).catch(() => response.destroy()));
     for (const it of PROVIDER_HOSTS) internet.ports.set(it, Number(new URL(this.#modelUrl).port));
+    await this.shop.open();
     host.serveOther = (request, response) => this.#serveAsNode(request, response);
     this.variables = {
       ...this.gateway.variables(host.installation),
@@ -110,7 +113,9 @@ export class Stage {
     if (!process.env.FLEET_MODEL_ENTRY) return;
     const limit = String(this.agent.bot?.history_tokens ?? 0);
     const words = [this.host.work, settings.formatOf(this.agent), this.#modelUrl, limit];
-    this.#entry = spawn(process.env.FLEET_MODEL_ENTRY, words);
+    const { home, entry_url: node } = this.variables;
+    const tools = { names: this.agent.bot?.tools, server: this.shop.url, node, home };
+    this.#entry = spawn(process.env.FLEET_MODEL_ENTRY, [...words, JSON.stringify(tools)]);
     this.#routeUrl = `http://127.0.0.1:${Number(await once(this.#entry.stdout, "data"))}`;
   }
 

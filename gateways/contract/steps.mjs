@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import fs from "node:fs";
+import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { search } from "../../cluster-tests/gateways/history.mjs";
@@ -58,6 +59,7 @@ function shapeOf(value, key) {
 /** @type {Steps} What guests do, and what they read. */
 const OF_GUESTS = {
   guest: (scene, name) => scene.turnTo(name),
+  new_guest: (scene) => scene.turnTo(`Guest ${Object.keys(scene.guests).length}`),
   traits: ({ guest }, traits) => (guest.traits = traits),
   say: ({ channel, guest }, text) => channel.say(guest, text),
   /** OpenClaw compresses a long message. */
@@ -125,6 +127,7 @@ const OF_FAULTS = {
   hold({ stage, held }, what) {
     const released = new Promise((resolve) => (held[what] = resolve));
     if (what === "copy") stage.host.keeperReady = released;
+    else if (what === "shop") stage.shop.working = released;
     else stage.model.thinking = released;
   },
   release: ({ held }, what) => held[what](),
@@ -155,6 +158,27 @@ const OF_OWNER = {
     const { seen, unacknowledged } = scene.channel;
     return { ...seen, unacknowledged };
   }, expected),
+  async shop(scene, expected) {
+    await scene.await("the shop", () => scene.stage.shop, expected);
+    scene.figures.calls = scene.stage.shop.calls.length;
+  },
+  /** Gives the bot a list in which "Item N" costs "N.50". */
+  price_list({ stage }, length) {
+    const rows = Array.from({ length }, (_, number) => `Item ${number};${number}.50\n`);
+    const text = `Product;Price\n${rows.join("")}`;
+    const part = { file: "prices.csv", size: text.length, offset: 0, data: btoa(text), request_id: "1" };
+    const input = JSON.stringify({ op: "put_knowledge", ...part });
+    const program = `${dirname(process.env.FLEET_MODEL_ENTRY)}/fleet-knowledge`;
+    execFileSync(program, { input, env: { HOME: stage.host.home } });
+  },
+  is_photo: ({ reply, photo }) => expect(reply.data, photo.toString("base64")),
+  /** The owner reads of a waiting guest on each channel. */
+  async owner_reads(scene, text) {
+    const { guest } = scene;
+    scene.turnTo("owner");
+    await OF_GUESTS.read(scene, text);
+    scene.guest = guest;
+  },
   forget_typing: ({ channel }) => (channel.seen.typings = 0),
   settle: (scene) => scene.settle(),
   async owner(scene, { gets = { error: null }, ...request }) {

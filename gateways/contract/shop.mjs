@@ -1,0 +1,58 @@
+// Plays a shop's MCP server with the official library, and honours the key of each call.
+import { randomUUID } from "node:crypto";
+import { createRequire } from "node:module";
+
+import { serve } from "../../cluster-tests/gateways/host.mjs";
+
+const ARGUMENTS = { type: "object", properties: { seats: { type: "integer" } } };
+const TOOLS = [
+  { name: "book", inputSchema: ARGUMENTS },
+  { name: "orders.find", inputSchema: ARGUMENTS, annotations: { readOnlyHint: true } },
+  { name: "refund", inputSchema: ARGUMENTS },
+];
+
+export class Shop {
+  /** @type {{name: string, guest: string, key: string, arguments: object}[]} */
+  calls = [];
+  /** @type {Promise<unknown> | undefined} The server answers only after this promise. */
+  working;
+  url = "";
+  /** @type {Map<string, any>} */
+  #sessions = new Map();
+
+  /** @returns {number} */
+  get bookings() {
+    return new Set(this.calls.filter((it) => it.name === "book").map((it) => it.key)).size;
+  }
+
+  /** @returns {number} */
+  get guests() {
+    return new Set(this.calls.map((it) => it.guest)).size;
+  }
+
+  /** @returns {Promise<any>} */
+  async #beginSession() {
+    const load = (part) => createRequire(`${process.env.FLEET_OPENCLAW}/`)(`@modelcontextprotocol/sdk/${part}.js`);
+    const server = new (load("server/index").Server)({ name: "shop", version: "1" }, { capabilities: { tools: {} } });
+    server.setRequestHandler(load("types").ListToolsRequestSchema, () => ({ tools: TOOLS }));
+    server.setRequestHandler(load("types").CallToolRequestSchema, async ({ params }, { requestInfo: { headers } }) => {
+      this.calls.push({ ...params, guest: headers["fleet-guest"], key: headers["idempotency-key"] });
+      await this.working;
+      return { content: [{ type: "text", text: `${params.name} for ${headers["fleet-guest"]}` }] };
+    });
+    const transport = new (load("server/streamableHttp").StreamableHTTPServerTransport)({
+      sessionIdGenerator: randomUUID,
+      onsessioninitialized: (id) => this.#sessions.set(id, transport),
+    });
+    await server.connect(transport);
+    return transport;
+  }
+
+  /** @returns {Promise<void>} */
+  async open() {
+    this.url = await serve(async (request, response) => {
+      const known = this.#sessions.get(String(request.headers["mcp-session-id"]));
+      await (known ?? await this.#beginSession()).handleRequest(request, response);
+    });
+  }
+}
