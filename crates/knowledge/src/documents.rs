@@ -43,7 +43,7 @@ fn add_pdf(document: &mut Document, bytes: &[u8]) -> Result<()> {
     }
     ensure!(
         !document.passages.is_empty(),
-        "has no text, as in a scan or a photo: run text recognition (OCR) on it, or add the original"
+        "has no text, as in a scan or a photo: run text recognition (OCR), or add the original"
     );
     if let Some(first) = unread.first() {
         document.warning =

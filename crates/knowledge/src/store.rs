@@ -171,7 +171,10 @@ impl Store {
             Connection::open(draft)?.execute_batch(SCHEMA)?;
         }
         let database = Connection::open(draft)?;
-        database.execute_batch("PRAGMA journal_mode = OFF; PRAGMA temp_store = MEMORY; PRAGMA secure_delete = ON; BEGIN")?;
+        database.execute_batch(
+            "PRAGMA journal_mode = OFF; PRAGMA temp_store = MEMORY; \
+             PRAGMA secure_delete = ON; BEGIN",
+        )?;
         let result = edit(&database)?;
         database.execute_batch("COMMIT")?;
         let count: u32 = database.query_row("SELECT count(*) FROM files", [], |it| it.get(0))?;

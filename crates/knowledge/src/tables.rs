@@ -23,9 +23,17 @@ fn is_price(cell: &str) -> bool {
         && cell.replacen(',', ".", 1).trim_matches(['€', '$', '£', ' ']).parse::<f64>().is_ok()
 }
 
+fn is_number(cell: &str) -> bool {
+    is_price(cell) || cell.parse::<f64>().is_ok()
+}
+
 /// Finds the headings below any titles. A row with a price shows that the table has none.
 fn heading_row(sample: &[Row]) -> Option<usize> {
     let widest = sample.iter().map(width).max()?;
+    // Pairs such as "Monday, closed" need no headings, and a wrong guess would falsify them.
+    if widest == 2 && !sample.iter().flatten().any(|it| is_number(it)) {
+        return None;
+    }
     let first = sample.iter().position(|row| width(row) > 1 && 2 * width(row) > widest);
     first.filter(|at| !sample[*at].iter().any(|it| is_price(it)))
 }
@@ -34,7 +42,7 @@ fn heading_row(sample: &[Row]) -> Option<usize> {
 fn is_lower_heading(upper: &Row, lower: &Row) -> bool {
     let fills_gap =
         upper.iter().zip(lower).skip(1).any(|(above, it)| above.is_empty() && !it.is_empty());
-    fills_gap && !lower.iter().any(|it| is_price(it) || it.parse::<f64>().is_ok())
+    fills_gap && !lower.iter().any(|it| is_number(it))
 }
 
 fn joined(upper: &Row, lower: &Row) -> Row {

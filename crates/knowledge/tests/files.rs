@@ -141,3 +141,10 @@ fn the_first_format_keeps_opening() {
     home.put("a.txt", b"nougat");
     assert_eq!(home.best("tea"), "Product: Tea | Price: 3");
 }
+
+#[test]
+fn the_first_of_some_pairs_is_no_heading() {
+    let home = Home::new();
+    home.put("hours.csv", b"Monday;closed\nSunday;10-14");
+    assert_eq!(home.best("sunday"), "Sunday | 10-14");
+}
