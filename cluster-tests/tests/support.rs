@@ -167,6 +167,11 @@ impl Cafe {
     }
 
     fn a_bad_edit_is_taken_back(&self) {
+        let typo = self.apply(&self.manifest.replace("my_bookings]", "my_booking]"));
+        assert!(typo.code != 0 && typo.err.contains("has no tool my_booking,"), "{typo:?}");
+        assert!(self.ok("agent get cafe/host -o json", "").contains("my_bookings"));
+        let mended = self.apply(&self.manifest);
+        assert_eq!(mended.code, 0, "{mended:?}");
         let edit = ["agent", "edit-bot", BOT, "--persona", "Say nothing useful", "--timeout=600"];
         let said = self.world.cluster.cli(&edit);
         assert!(said.code != 0 && said.err.contains("does not call book"), "{said:?}");

@@ -17,9 +17,13 @@ use fleet_proto::{
     v1::{BotTest, BotTestResult},
 };
 use fleet_types::limits::BOT_TESTS_SECONDS_MAX;
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::exchange::{LoggedIn, Unanswered, as_text};
+use super::{
+    exchange::{LoggedIn, Unanswered, as_text},
+    http::Connection,
+};
 
 /// Beginning of the names of conversations that guests and owners do not see.
 pub(super) const TEST_SESSION: &str = "fleet-cluster-test";
@@ -29,6 +33,7 @@ const TEST_UUID: &str = "6be83ac6-2044-4b68-87ae";
 const PAUSE: Duration = Duration::from_secs(2);
 /// Longest work of an agent on a message, in seconds.
 const TURN_SECONDS_MAX: u64 = 3_600;
+const REPLY_BYTES_MAX: usize = 64 << 10;
 
 type Calls = BTreeMap<String, BTreeSet<String>>;
 
@@ -100,6 +105,22 @@ fn judge(test: &BotTest, reply: &str, called: &BTreeSet<String>) -> Vec<String> 
     unmet
         .extend(test.never_calls.iter().filter(was_called).map(|it| format!("the bot calls {it}")));
     unmet
+}
+
+/// Asks this node's entry whether the servers of a bot have the bot's tools.
+pub(super) async fn check_tools(
+    assignment: &Assignment,
+    variables: &Variables,
+) -> Result<(), String> {
+    if assignment.spec.iter().flat_map(|it| &it.bot).all(|it| it.tools.is_empty()) {
+        return Ok(());
+    }
+    let fill = |text: &str| variables.fill(text).unwrap_or_default();
+    let headers = [("authorization".into(), fill("Bearer {entry_key}"))].into();
+    let entry = Connection::open(&fill("{entry_url}/bot/mcp"), &headers).await?;
+    let mut answer = entry.send(Some(&json!({"id": 1, "method": "fleet/check"}))).await?;
+    let reply = answer.message(REPLY_BYTES_MAX).await?.unwrap_or_default();
+    reply["error"]["message"].as_str().map_or(Ok(()), |why| Err(why.into()))
 }
 
 /// Returns a result for each test of a bot, and none for other agents.

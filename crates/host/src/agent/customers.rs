@@ -501,6 +501,7 @@ impl Task {
                 await_channels(table, &served, &assignment, &plan.probe, &logged).await?;
             }
             let variables = node.context.variables(&id, &assignment, Path::new(&home(&id)), None);
+            Box::pin(bot_tests::check_tools(&assignment, &variables)).await?;
             let results = Box::pin(bot_tests::run(&assignment, definition, &variables)).await;
             bot_tests::verdict(&results)?;
             let test = test_of(&config).filter(|_| !assignment.skips_test);

@@ -213,7 +213,7 @@ impl Entry {
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
         if let Some(trial) = gateway {
-            if let Err(message) = self.try_tools(&fleet, payer.as_ref()?).await {
+            if let Err(message) = self.try_tools(Some(&fleet), payer.as_ref()?).await {
                 return Some(ModelTrial { state: State::BotFailed.into(), message });
             }
             let route = target.subject.fingerprint;

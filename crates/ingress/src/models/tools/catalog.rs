@@ -107,10 +107,11 @@ impl Entry {
         }
     }
 
-    /// Checks that each server of a bot has the bot's tools, without calling one.
+    /// Checks that each server of a bot has the bot's tools, without calling one. Uses the routes
+    /// of `fleet`, or else those that this node knows.
     pub(in crate::models) async fn try_tools(
         &self,
-        fleet: &FleetRoutes,
+        fleet: Option<&FleetRoutes>,
         agent: &AgentId,
     ) -> Result<(), String> {
         for (name, stated) in self.backend.bot_of(agent).unwrap_or_default().tools {
@@ -118,7 +119,11 @@ impl Entry {
             let explain = |why| {
                 format!("the server of route {route} {why}; correct the route or bot.tools.{name}")
             };
-            let server = Server::new(self, fleet, agent, &stated).map_err(explain)?;
+            let server = match fleet {
+                Some(fleet) => Server::new(self, fleet, agent, &stated),
+                None => self.server(agent, &stated).await,
+            };
+            let server = server.map_err(explain)?;
             self.catalogs.clone().read(server, TRIAL_TIMEOUT).await.map_err(explain)?;
         }
         Ok(())

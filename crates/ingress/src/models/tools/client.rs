@@ -65,7 +65,7 @@ pub(super) struct Server {
 #[derive(Clone)]
 struct Link {
     server: Server,
-    /// Only the call has these headers, because a cache could answer all requests with one key alike.
+    /// Only the call has these headers, because a cache could answer requests with one key alike.
     of_call: HeaderMap,
     /// The library's errors are written for programmers.
     last_fault: Arc<Mutex<Option<String>>>,

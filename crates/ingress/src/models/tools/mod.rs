@@ -40,7 +40,8 @@ use super::{
 
 pub(super) const PATH: &str = "/bot/mcp";
 /// The headers that tell a server who calls.
-pub(super) const CALLER_HEADERS: [&str; 3] = ["fleet-bot", "fleet-guest", "fleet-message"];
+pub(super) const CALLER_HEADERS: [&str; 4] =
+    ["fleet-bot", "fleet-guest", "fleet-message", "fleet-anonymous"];
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
 const REQUEST_BYTES_MAX: usize = 512 << 10;
 /// With the wait for the copy, a call ends before the 60 s after which OpenClaw gives up.
@@ -82,10 +83,11 @@ impl Call<'_> {
         let agent = self.agent.to_string();
         let message = digest(json!([agent, conversation, message]));
         let key = digest(json!([message, self.tool, self.arguments]));
+        let anonymous = if guest.starts_with("web:") { "true".into() } else { String::new() };
         let mut headers = HeaderMap::new();
         let all = CALLER_HEADERS
             .into_iter()
-            .zip([&agent, guest, &message])
+            .zip([&agent, guest, &message, &anonymous])
             .chain([("idempotency-key", &key)]);
         for (name, text) in all.filter(|it| !it.1.is_empty()) {
             let value = utf8_percent_encode(text, ESCAPED).to_string();
@@ -239,6 +241,9 @@ impl Entry {
             "fleet/news" => {
                 self.backend.probe_soon(agent);
                 Ok(json!({}))
+            }
+            "fleet/check" => {
+                self.try_tools(None, agent).await.map(|()| json!({})).map_err(|why| (-32603, why))
             }
             "tools/list" => self.list_tools(agent, &bot).await.map_err(|why| (-32603, why)),
             "tools/call" => self
