@@ -127,10 +127,29 @@ impl Api {
                     .values()
                     .any(|it| hears_calls(state, it, &id.fleet) && self.takes_texts(it))
             };
-            if !has_chat && !*heard_fleets.entry(&id.fleet).or_insert_with(has_notifier) {
-                let message = format!("nobody gets a message when {id} calls a person");
-                let action =
-                    "state your own id as `me` of its Telegram or WhatsApp, or add a notifier";
+            // A gateway counts its refused messages, and does not tell whose they are.
+            let may_have_missed = self.observed.report_on(agent, |report| {
+                let mut own =
+                    report.channels.iter().filter(|it| OWNER_CHANNELS.contains(&it.name.as_str()));
+                own.any(|it| it.delivery.as_ref().is_some_and(|it| it.refused > 0))
+            }) == Some(true)
+                && waits_of(self, agent).is_some();
+            if (!has_chat || may_have_missed)
+                && !*heard_fleets.entry(&id.fleet).or_insert_with(has_notifier)
+            {
+                let (message, action) = if has_chat {
+                    (
+                        format!(
+                            "a chat service has refused messages of {id}, perhaps its calls for you"
+                        ),
+                        "write to the bot once from the account in `me`, or add a notifier",
+                    )
+                } else {
+                    (
+                        format!("nobody gets a message when {id} calls a person"),
+                        "state your own id as `me` of its Telegram or WhatsApp, or add a notifier",
+                    )
+                };
                 problems.push(about(
                     resource::agent(id),
                     problem("OWNER_UNREACHABLE", message, action),

@@ -40,6 +40,9 @@ pub fn progress(task: &Task) -> String {
     match task.told() {
         Told::Unspecified => String::new(),
         Told::Waiting => "not yet".into(),
+        Told::Sent if task.tell.as_ref().is_some_and(|it| it.notifier.is_empty()) => {
+            "the bot has it; `conversation read` shows whether it has arrived".into()
+        }
         Told::Sent => "yes".into(),
         Told::Nothing => "there was nothing to say".into(),
         Told::Failed => format!("FAILED: {}", task.tell_failure),
