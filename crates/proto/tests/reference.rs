@@ -57,6 +57,8 @@ const OTHER_CODES: &[&str] = &[
     "crates/api/src/status/notifier/news.rs",
     "crates/api/src/status/notifier/telling.rs",
     "crates/api/src/status/notifier/message.rs",
+    "crates/api/src/status/notifier/results.rs",
+    "crates/api/src/status/notifier/waiting.rs",
     "crates/api/src/status/remedies.rs",
     "crates/api/src/agent/explain.rs",
 ];

@@ -223,6 +223,9 @@ fn any_history_leaves_a_sound_state() {
     if let Err(failure) = TestRunner::new(config.clone()).run(&histories, run) {
         panic!("{failure}");
     }
+    // Few random tasks succeed. Five steps in a round lead through each end of an attempt.
+    let rounds = [1, 4, 4, 10, 7].repeat(6).into_iter().map(|kind| Step::Task { kind, which: 0 });
+    run((RULES, start.iter().cloned().chain(rounds).collect())).unwrap();
     let hosting = (0..super::hosting::KINDS, any::<usize>());
     let mixed =
         prop_oneof![step(), hosting.prop_map(|(kind, which)| Step::Hosting { kind, which })];

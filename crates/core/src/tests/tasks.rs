@@ -108,6 +108,9 @@ pub(super) fn propose(state: &State, number: usize, kind: u8, which: usize) -> O
             if kind == 0 && number.is_multiple_of(2) {
                 submit.terms.group = Some(fleet_types::Group::all_of(submit.fleet.clone()).into());
             }
+            if kind == 1 && which.is_multiple_of(3) {
+                submit.terms.tell = Some(model::Tell::Notifier("n".parse().unwrap()).into());
+            }
             if kind == 2 {
                 submit.terms.at_once = 1;
                 submit.agents =
@@ -135,6 +138,10 @@ pub(super) fn propose(state: &State, number: usize, kind: u8, which: usize) -> O
         9 => {
             let at = NOW.plus_ms((number as u64 % 9) * 24 * 3_600 * 1_000);
             return Some(Command { at, ..command(Operation::SweepTasks(SweepTasks)) });
+        }
+        10 if state.undelivered_tasks().any(Task::is_untold) => {
+            let task = state.undelivered_tasks().find(|it| it.is_untold())?.id;
+            Operation::EndTelling(commands::EndTelling { task, told: model::Told::Sent })
         }
         10 => set_schedule(agent()?),
         11 => fire(state, number, which)?,
