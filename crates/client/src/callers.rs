@@ -74,6 +74,8 @@ pub struct Callers(Arc<Mutex<Table>>);
 
 /// One connection. Dropping this value frees its room.
 pub struct Caller {
+    /// The caller's address, or its network for IPv6.
+    pub machine: IpAddr,
     callers: Callers,
     number: u64,
     /// Cancelled when the connection must make room for others.
@@ -105,7 +107,7 @@ impl Callers {
             close: close.clone(),
         };
         table.connections.insert(number, connection);
-        Some(Caller { callers: self.clone(), number, close })
+        Some(Caller { machine: machine(from), callers: self.clone(), number, close })
     }
 }
 

@@ -208,7 +208,7 @@ pub const RULES_OF_CLAIMS: u32 = 12;
 pub const RULES_OF_GUESTS: u32 = 12;
 
 /// First version that stores a bot's tools, knowledge, notice and tests, its right to call a
-/// person, and the places for the results of tasks.
+/// person, its signed channels and its web chat, and the places for the results of tasks.
 pub const RULES_OF_SUPPORT: u32 = 12;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the

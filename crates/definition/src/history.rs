@@ -58,22 +58,67 @@ impl History {
 #[serde(tag = "op", rename_all = "snake_case")]
 #[allow(missing_docs, reason = "docs/reference/runtimes.md describes each key")]
 pub enum Request {
-    List { guest: String, limit: u32, cursor: String },
-    Read { conversation: String, limit: u32, cursor: String },
-    Export { guest: String, cursor: String },
-    Count { periods: Vec<Period> },
-    TakeOver { conversation: String },
-    HandBack { conversation: String },
-    Answer { conversation: String, text: String, request_id: String },
-    Block { guest: String },
-    Unblock { guest: String },
-    Erase { guest: String },
-    Say { conversation: String, text: String, request_id: String },
-    File { file: String, offset: u32 },
-    PutKnowledge { file: String, size: u64, offset: u64, data: String, request_id: String },
+    List {
+        guest: String,
+        limit: u32,
+        cursor: String,
+    },
+    Read {
+        conversation: String,
+        limit: u32,
+        cursor: String,
+    },
+    Export {
+        guest: String,
+        cursor: String,
+    },
+    Count {
+        periods: Vec<Period>,
+    },
+    TakeOver {
+        conversation: String,
+    },
+    HandBack {
+        conversation: String,
+    },
+    Answer {
+        conversation: String,
+        text: String,
+        request_id: String,
+    },
+    Block {
+        guest: String,
+    },
+    Unblock {
+        guest: String,
+    },
+    Erase {
+        guest: String,
+    },
+    Say {
+        conversation: String,
+        text: String,
+        request_id: String,
+        template: Option<serde_json::Value>,
+    },
+    File {
+        file: String,
+        offset: u32,
+    },
+    PutKnowledge {
+        file: String,
+        size: u64,
+        offset: u64,
+        data: String,
+        request_id: String,
+    },
     ListKnowledge,
-    DeleteKnowledge { file: String },
-    SearchKnowledge { query: String },
+    DeleteKnowledge {
+        file: String,
+    },
+    SearchKnowledge {
+        query: String,
+    },
 }
 
 impl Request {

@@ -17,6 +17,7 @@ fn hosts_of(service: &str) -> &'static [&'static str] {
     match service {
         "telegram" => &["api.telegram.org"],
         "whatsapp" => &["web.whatsapp.com", "*.whatsapp.net"],
+        "whatsapp_cloud" => &["graph.facebook.com", "lookaside.fbsbx.com"],
         "slack" => &["slack.com", "*.slack.com"],
         "discord" => &["discord.com", "*.discord.gg", "cdn.discordapp.com", "media.discordapp.net"],
         _ => &[],

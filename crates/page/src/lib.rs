@@ -15,6 +15,7 @@ mod actions;
 mod answers;
 mod calls;
 pub mod certificate;
+pub mod chat;
 mod data;
 mod files;
 mod fleets;

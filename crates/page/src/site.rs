@@ -104,7 +104,7 @@ fn bearer(head: &Parts) -> Option<&str> {
     text_of(head, header::AUTHORIZATION).strip_prefix("Bearer ")
 }
 
-async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Status> {
+pub(crate) async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Vec<u8>, Status> {
     let mut bytes: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let part: Bytes = frame

@@ -54,6 +54,8 @@ pub(super) fn credentials(
         ("token", &channel.token),
         ("app_token", &channel.app_token),
         ("password", &channel.password),
+        ("app_secret", &channel.app_secret),
+        ("verify_token", &channel.verify_token),
     ];
     all.into_iter().filter_map(|(key, secret)| Some((key, secret.as_ref()?)))
 }

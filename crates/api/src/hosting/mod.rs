@@ -26,7 +26,9 @@ impl Api {
         let bot = agent.spec.bot.as_deref();
         // A channel with a token or a password has no account to link.
         let links = bot.is_none_or(|bot| {
-            bot.channels.iter().any(|(_, it)| it.token.is_none() && it.password.is_none())
+            bot.channels
+                .iter()
+                .any(|(name, it)| name != "web" && it.token.is_none() && it.password.is_none())
         });
         let admits = bot.is_none_or(|it| it.audience == fleet_core::model::Audience::Invited);
         let features = [

@@ -81,7 +81,15 @@ impl Review {
         for Stated { id, spec, .. } in agents {
             for (name, channel) in spec.bot.iter().flat_map(|bot| &bot.channels) {
                 if let Some(token) = &channel.token
-                    && let Some(other) = users.insert((&id.fleet, name, token), id)
+                    && let Some(other) = users.insert(
+                        (
+                            &id.fleet,
+                            name,
+                            token,
+                            (name == "whatsapp_cloud").then_some(&channel.account),
+                        ),
+                        id,
+                    )
                 {
                     let why = format!(
                         "{other} has the token {token} for {name}, too, and two bots on one \

@@ -25,7 +25,7 @@ fn command_groups(path: &str) -> &'static [Group] {
         ],
         "agent" => &[
             ("Inspect", "list get logs events explain"),
-            ("Use", "send exec connect tools test login admit"),
+            ("Use", "send web-chat exec connect tools test login admit"),
             ("Run", "start stop restart move"),
             ("Define", "create update edit-bot import delete"),
             ("Stored data", "home reset-config"),

@@ -59,8 +59,14 @@ pub enum Conversation {
     Say {
         #[command(flatten)]
         chat: Chat,
-        /// The text
+        /// The text; with a template, only the bot and the owner read it
         text: String,
+        /// Template that WhatsApp's Cloud API sends instead, which also works after 24 hours
+        #[arg(long, value_name = "NAME/LANGUAGE")]
+        template: Option<String>,
+        /// Value for the next placeholder of the template; may be repeated
+        #[arg(long = "value", value_name = "TEXT", requires = "template")]
+        values: Vec<String>,
     },
     /// Let the bot answer in a conversation again, and end its guest's wait for a person
     HandBack(Chat),
@@ -296,10 +302,19 @@ pub async fn run(global: &Global, command: Conversation) -> Result<ExitCode> {
             let said = "answer queued; `conversation read` marks it unless it is delivered";
             print(format, "AnswerConversationResponse", &done, |_| said.into())
         }
-        Conversation::Say { chat: Chat { agent, conversation }, text } => {
+        Conversation::Say { chat: Chat { agent, conversation }, text, template, values } => {
+            let template = template.map(|it| {
+                let (id, language) = it.split_once('/').unwrap_or((&it, ""));
+                v1::MessageTemplate { template_id: id.into(), language: language.into(), values }
+            });
             let name = parse_agent(&agent)?.1;
-            let request =
-                v1::SayInConversationRequest { name, conversation, text, request_id: request_id() };
+            let request = v1::SayInConversationRequest {
+                name,
+                conversation,
+                text,
+                template,
+                request_id: request_id(),
+            };
             let done = call!(writer, Service::say_in_conversation, request).await?;
             let said = "text queued; `conversation read` marks it unless it is delivered";
             print(format, "SayInConversationResponse", &done, |_| said.into())

@@ -99,12 +99,28 @@ pub struct BotChannel {
     pub me: Vec<String>,
     /// Ids of invited guests, sorted.
     pub invited: Vec<String>,
+    /// Secret that signs webhooks.
+    pub app_secret: Option<SecretName>,
+    /// Secret with which the service checks the webhook's address.
+    pub verify_token: Option<SecretName>,
+    /// Sites that may show the web chat, sorted.
+    pub origins: Vec<String>,
 }
 
 impl Bot {
     /// Returns the first version of the rules that stores these settings.
     pub fn min_rules(&self) -> u32 {
-        if self.has_node_tools() || !self.notice.is_empty() || !self.tests.is_empty() {
+        let is_new = |(name, it): &(String, BotChannel)| {
+            name == "web"
+                || it.app_secret.is_some()
+                || it.verify_token.is_some()
+                || !it.origins.is_empty()
+        };
+        if self.channels.iter().any(is_new)
+            || self.has_node_tools()
+            || !self.notice.is_empty()
+            || !self.tests.is_empty()
+        {
             return RULES_OF_SUPPORT;
         }
         let is_older =
@@ -159,7 +175,11 @@ impl AgentSpec {
     /// Returns the secrets that the channels of the agent's bot name.
     pub fn channel_secrets(&self) -> impl Iterator<Item = &SecretName> {
         let channels = self.bot.iter().flat_map(|bot| &bot.channels);
-        channels.flat_map(|(_, it)| [&it.token, &it.app_token, &it.password]).flatten()
+        channels
+            .flat_map(|(_, it)| {
+                [&it.token, &it.app_token, &it.password, &it.app_secret, &it.verify_token]
+            })
+            .flatten()
     }
 
     /// Returns the secrets that the agent gets beside those of its fleet. A name may repeat.

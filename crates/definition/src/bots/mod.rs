@@ -76,6 +76,20 @@ impl Runtimes {
             );
             return Err(Mistake::new("", why));
         };
+        if let Some(name) = bot.channels.keys().find(|it| !table.channels.contains_key(*it))
+            && let Some(other) = self.names().find(|it| {
+                self.get(it)
+                    .and_then(|it| it.bot.as_ref())
+                    .is_some_and(|it| it.channels.contains_key(name))
+            })
+        {
+            let why = format!(
+                "runtime {runtime} has no channel {name}: use the runtime {other}, or choose \
+                 from {}",
+                table::listed(table.channels.keys())
+            );
+            return Err(Mistake::new("channels", why));
+        }
         table.check(runtime, bot)?;
         if bot.forget_after_s > 0 && definition.history.is_none() {
             let why = format!("runtime {runtime} cannot erase conversations: remove the key");
@@ -159,7 +173,7 @@ impl NodeContext {
             && !support.into_iter().any(|it| std::path::Path::new(&it).exists())
         {
             let why = format!(
-                "{runtime} {} on node {} would ignore the bot's tools, notice and tests: install \
+                "{runtime} {} on node {} would ignore some keys of `bot`: install \
                  {runtime} there again",
                 installed.version, self.node_name
             );

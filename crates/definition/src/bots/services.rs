@@ -11,7 +11,13 @@ fn is_number(text: &str) -> bool {
 /// Returns whether the value of a key fits a chat service, and the expected form.
 fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
     match (service, key) {
-        (_, "token" | "app_token" | "password") => (true, ""),
+        (_, "token" | "app_token" | "password" | "app_secret" | "verify_token" | "origins") => {
+            (true, "")
+        }
+        ("web", _) => (false, "no id, because visitors are anonymous"),
+        ("whatsapp_cloud", "account") => {
+            (is_number(value), "the id of the phone number from Meta, not the number")
+        }
         ("mail", "server") => (
             !value.contains([':', '/', '@']),
             "a host like mail.example.com, and ports in `config`",
@@ -21,7 +27,7 @@ fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
             "a URL like https://chat.example.com",
         ),
         ("telegram" | "discord", _) => (is_number(value), "the numeric user id, like 4711"),
-        ("whatsapp", _) => (
+        ("whatsapp" | "whatsapp_cloud", _) => (
             value.strip_prefix('+').is_some_and(is_number),
             "a phone number with its country code, like +15550100",
         ),
@@ -40,6 +46,12 @@ fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
 }
 
 pub(super) fn check(service: &str, channel: &BotChannel) -> Result<(), Mistake> {
+    if service == "slack" && !channel.app_secret.is_empty() && !channel.app_token.is_empty() {
+        return Err(Mistake::new("app_token", "has no effect beside app_secret: remove it"));
+    }
+    if service == "slack" && channel.app_secret.is_empty() && !channel.server.is_empty() {
+        return Err(Mistake::new("server", "has an effect only beside app_secret: remove it"));
+    }
     channel.stated().try_for_each(|(key, value)| match judge(service, key, value) {
         (true, _) => Ok(()),
         (false, form) => Err(Mistake::new(key, format!("{value:?} does not fit: write {form}"))),

@@ -61,6 +61,7 @@ fn with_channel(
         .with("account", &channel.account)
         .with("server", &channel.server)
         .with_json("me", json!(channel.me))
+        .with_json("origins", json!(channel.origins))
         .with_json("admitted", admitted)
 }
 
@@ -192,7 +193,10 @@ impl<'a> BotSettings<'a> {
     /// Returns whether the bot has a key that the installations of release 0.5.0 would ignore.
     pub(super) fn needs_support(&self) -> bool {
         let bot = self.bot;
-        bot.node_tools().next().is_some() || !bot.notice.is_empty() || !bot.tests.is_empty()
+        bot.node_tools().next().is_some()
+            || !bot.notice.is_empty()
+            || !bot.tests.is_empty()
+            || bot.channels.iter().any(|(name, it)| name == "web" || !it.app_secret.is_empty())
     }
 
     /// Returns the tuning and the name of its part without which the bot must not run.

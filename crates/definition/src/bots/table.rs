@@ -30,7 +30,7 @@ pub struct BotTable {
     #[serde(default)]
     allow: Vec<String>,
     #[serde(default)]
-    channels: BTreeMap<String, ChannelKeys>,
+    pub(super) channels: BTreeMap<String, ChannelKeys>,
     #[serde(default)]
     pub(super) cases: Vec<Case>,
 }
@@ -38,9 +38,11 @@ pub struct BotTable {
 /// The keys of a channel beside `me` and `invited`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct ChannelKeys {
+pub(super) struct ChannelKeys {
     needs: Vec<String>,
     takes: Vec<String>,
+    /// Needed keys, each with a key of `takes` that may stand in its place.
+    unless: BTreeMap<String, String>,
 }
 
 /// Values for the bots that meet all stated conditions.
@@ -108,7 +110,10 @@ impl ChannelKeys {
             let why = format!("runtime {runtime} has no such key here: use {}", listed(self.all()));
             return Err(Mistake::new(key, why));
         }
-        if let Some(key) = self.needs.iter().find(|key| channel.stated().all(|it| it.0 != *key)) {
+        let lacks = |key: &String| channel.stated().all(|it| it.0 != key);
+        if let Some(key) =
+            self.needs.iter().find(|key| lacks(key) && self.unless.get(*key).is_none_or(lacks))
+        {
             return Err(Mistake::new(key, format!("is missing: state {}", listed(&self.needs))));
         }
         if !bot.has_guests() && !channel.invited.is_empty() {
@@ -146,6 +151,12 @@ impl BotTable {
         check_known(&bot.allow, &self.allow).map_err(|why| unknown("allow", why))?;
         check_known(bot.channels.keys(), self.channels.keys())
             .map_err(|it| unknown("channels", it))?;
+        if bot.channels.contains_key("web") && bot.audience() != Audience::Everyone {
+            return Err(Mistake::new(
+                "channels.web",
+                "has anonymous visitors: state `audience: everyone`",
+            ));
+        }
         for (name, channel) in &bot.channels {
             self.channels[name]
                 .check(runtime, bot, channel)
@@ -177,6 +188,8 @@ impl BotTable {
             token: "sample".into(),
             app_token: "sample".into(),
             password: "sample".into(),
+            app_secret: "sample".into(),
+            verify_token: "sample".into(),
             me: vec!["sample".into()],
             ..BotChannel::default()
         };
@@ -194,8 +207,20 @@ impl BotTable {
         check_known(&self.tuning, definition.tuning.iter().flat_map(|it| it.parts.keys()))
             .map_err(|why| format!("bot.tuning: {why}"))?;
         let keys = self.channels.values().flat_map(|it| it.needs.iter().chain(&it.takes));
-        check_known(keys, ["token", "app_token", "password", "account", "server"])
-            .map_err(|why| format!("bot.channels: {why}"))?;
+        check_known(
+            keys,
+            [
+                "token",
+                "app_token",
+                "password",
+                "app_secret",
+                "verify_token",
+                "account",
+                "server",
+                "origins",
+            ],
+        )
+        .map_err(|why| format!("bot.channels: {why}"))?;
         self.cases.iter().zip(1..).try_for_each(|(case, number)| {
             self.check_case(case).map_err(|why| format!("bot.cases, number {number}: {why}"))
         })

@@ -17,6 +17,7 @@ use std::{
 };
 
 use fleet_client::callers::{Caller, Exchange};
+use fleet_page::chat::{self, Chat};
 use fleet_proto::{
     error::{is_parked, reason},
     host::CheckPathResponse,
@@ -100,6 +101,7 @@ pub(super) struct Entry {
     inbox: Arc<dyn Inbox>,
     detached: Arc<Semaphore>,
     api: PublicApi,
+    chat: Arc<Chat>,
     pub(super) domain: Domain,
     waiting: Mutex<BTreeMap<AgentId, usize>>,
 }
@@ -144,7 +146,15 @@ impl Entry {
         domain: Domain,
     ) -> Self {
         let detached: Arc<Semaphore> = Arc::new(Semaphore::new(DETACHED_MAX));
-        Self { backend, inbox, detached, api, domain, waiting: Mutex::default() }
+        let agents = backend.clone();
+        let chat = Chat::new(move |id| {
+            let agents = agents.clone();
+            async move {
+                let opened = timeout(OPENING_MAX, agents.open_public(&id, chat::PATH)).await;
+                opened.map_err(|_| Status::unavailable("a node on the way does not answer"))?
+            }
+        });
+        Self { chat, backend, inbox, detached, api, domain, waiting: Mutex::default() }
     }
 
     /// Lets a request wait for its agent, unless too many wait already.
@@ -277,6 +287,9 @@ impl Entry {
         let response = if self.api.has_route(path, page.is_some()) {
             // Only a known caller keeps its connection when room is short.
             Box::pin(self.api.answer(request, page.is_some(), || exchange.0.note(true))).await
+        } else if chat::is_asked(path) {
+            let answer = Box::pin(self.chat.answer(request, &exchange.0)).await;
+            answer.map(|body| body.map_err(|never| match never {}).boxed_unsync())
         } else if let Some(page) = page.filter(|_| !path.starts_with("/a/")) {
             let answer = Box::pin(page.answer(request, &exchange.0)).await;
             answer.map(|body| body.map_err(|never| match never {}).boxed_unsync())

@@ -177,8 +177,11 @@ impl Arrival {
         let why: String = match self.store(self.request.clone()).await {
             Ok(Ok(())) => {
                 self.inbox.note(&self.id, Verdict::Accepted { was_failing: self.check.is_failing });
+                // Meta repeats a request until it gets exactly 200.
+                let status =
+                    if self.check.is_signed { StatusCode::OK } else { StatusCode::ACCEPTED };
                 // The body is empty, because some services show a body to the customer.
-                let mut response: Response<Body> = said(StatusCode::ACCEPTED, "");
+                let mut response: Response<Body> = said(status, "");
                 response
                     .headers_mut()
                     .insert(CONTENT_TYPE, http::HeaderValue::from_static("text/plain"));

@@ -85,6 +85,10 @@ struct ChannelEntry {
     #[serde(skip_serializing_if = "is_default")]
     password: String,
     #[serde(skip_serializing_if = "is_default")]
+    app_secret: String,
+    #[serde(skip_serializing_if = "is_default")]
+    verify_token: String,
+    #[serde(skip_serializing_if = "is_default")]
     account: String,
     #[serde(skip_serializing_if = "is_default")]
     server: String,
@@ -92,6 +96,8 @@ struct ChannelEntry {
     me: Vec<String>,
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     invited: Vec<String>,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    origins: Vec<String>,
 }
 
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
@@ -114,6 +120,24 @@ struct TestEntry {
     calls: Vec<String>,
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     never_calls: Vec<String>,
+}
+
+/// Converts between the two forms of a channel, which have the same fields.
+macro_rules! channel_as {
+    ($form:ident, $from:ident) => {
+        $form {
+            token: $from.token,
+            app_token: $from.app_token,
+            password: $from.password,
+            app_secret: $from.app_secret,
+            verify_token: $from.verify_token,
+            account: $from.account,
+            server: $from.server,
+            me: $from.me,
+            invited: $from.invited,
+            origins: $from.origins,
+        }
+    };
 }
 
 /// Returns the entries at a path of keys, in which `*` stands for any key.
@@ -252,10 +276,8 @@ impl BotEntry {
             "bot.guest_messages_per_day: 0 would answer no guest: use 1 or more, or `audience: me`"
         );
         let audience = audience(self.audience.as_deref().unwrap_or("me"));
-        let channel = |(name, entry)| {
-            let ChannelEntry { token, app_token, password, account, server, me, invited } = entry;
-            (name, BotChannel { token, app_token, password, account, server, me, invited })
-        };
+        let channel =
+            |(name, entry): (String, ChannelEntry)| (name, channel_as!(BotChannel, entry));
         let server = |(name, ToolsEntry { route, tools })| (name, BotTools { route, tools });
         let test = |TestEntry { message, contains, lacks, calls, never_calls }| BotTest {
             message,
@@ -291,10 +313,8 @@ impl From<Bot> for BotEntry {
             true => TextOr::Map(Arc::new(Source { from: None, text: Some(text) })),
             false => TextOr::Text(text),
         };
-        let channel = |(name, channel)| {
-            let BotChannel { token, app_token, password, account, server, me, invited } = channel;
-            (name, ChannelEntry { token, app_token, password, account, server, me, invited })
-        };
+        let channel =
+            |(name, stored): (String, BotChannel)| (name, channel_as!(ChannelEntry, stored));
         let server = |(name, BotTools { route, tools })| (name, ToolsEntry { route, tools });
         let test = |BotTest { message, contains, lacks, calls, never_calls }| TestEntry {
             message,

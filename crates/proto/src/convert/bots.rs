@@ -54,8 +54,13 @@ impl v1::Bot {
 impl v1::BotChannel {
     /// Returns the stated keys that name secrets, each with the name.
     pub fn secrets(&self) -> impl Iterator<Item = (&'static str, &String)> {
-        let all =
-            [("token", &self.token), ("app_token", &self.app_token), ("password", &self.password)];
+        let all = [
+            ("token", &self.token),
+            ("app_token", &self.app_token),
+            ("password", &self.password),
+            ("app_secret", &self.app_secret),
+            ("verify_token", &self.verify_token),
+        ];
         all.into_iter().filter(|(_, name)| !name.is_empty())
     }
 
@@ -65,6 +70,7 @@ impl v1::BotChannel {
             .chain([("account", &self.account), ("server", &self.server)])
             .chain(self.me.iter().map(|id| ("me", id)))
             .chain(self.invited.iter().map(|id| ("invited", id)))
+            .chain(self.origins.iter().map(|it| ("origins", it)))
             .filter(|(_, value)| !value.is_empty())
     }
 }
@@ -121,6 +127,9 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         server: it.server.clone(),
         me: it.me.clone(),
         invited: it.invited.clone(),
+        app_secret: secret_text(it.app_secret.as_ref()),
+        verify_token: secret_text(it.verify_token.as_ref()),
+        origins: it.origins.clone(),
     };
     v1::Bot {
         persona: bot.persona.clone(),
@@ -202,6 +211,23 @@ fn parse_secret(key: &str, text: &str) -> Result<Option<SecretName>, Status> {
     (!text.is_empty()).then(|| secret_name(text).ok_or_else(|| invalid(key, why))).transpose()
 }
 
+/// Returns whether a text is the origin of a site, which is safe in a header.
+pub fn is_origin(text: &str) -> bool {
+    let host = text.strip_prefix("https://").or(text.strip_prefix("http://")).unwrap_or_default();
+    !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-:".contains(it))
+}
+
+fn parse_origins(key: &str, texts: &[String]) -> Result<Vec<String>, Status> {
+    let all = Vec::from_iter(texts.iter().map(|it| it.trim().trim_end_matches('/').to_lowercase()));
+    if let Some(wrong) = all.iter().find(|it| !is_origin(it)) {
+        return Err(invalid(
+            key,
+            format!("\"{wrong:.80}\" is no origin: write one like https://shop.example"),
+        ));
+    }
+    parse_words(key, &all, BOT_ENTRIES_MAX)
+}
+
 fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotChannel), Status> {
     parse_word("channels", name)?;
     let key = |last: &str| format!("channels.{name}.{last}");
@@ -210,6 +236,9 @@ fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotCha
         token: parse_secret(&key("token"), &channel.token)?,
         app_token: parse_secret(&key("app_token"), &channel.app_token)?,
         password: parse_secret(&key("password"), &channel.password)?,
+        app_secret: parse_secret(&key("app_secret"), &channel.app_secret)?,
+        verify_token: parse_secret(&key("verify_token"), &channel.verify_token)?,
+        origins: parse_origins(&key("origins"), &channel.origins)?,
         account: parse_word(&key("account"), &channel.account)?,
         server: parse_word(&key("server"), server)?,
         me: parse_words(&key("me"), &channel.me, BOT_ENTRIES_MAX)?,

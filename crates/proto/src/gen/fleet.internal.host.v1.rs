@@ -6812,6 +6812,9 @@ pub struct CheckPathResponse {
     /// The cluster's setting `webhooks_pass_errors`.
     #[prost(bool, tag = "5")]
     pub passes_errors: bool,
+    /// True for the path of a bot's channel, which stores only signed requests.
+    #[prost(bool, tag = "6")]
+    pub is_signed: bool,
 }
 impl ::prost::Name for CheckPathResponse {
     const NAME: &'static str = "CheckPathResponse";

@@ -2365,6 +2365,15 @@ pub struct BotChannel {
     /// Ids of invited guests.
     #[prost(string, repeated, tag = "7")]
     pub invited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Since rules 12, like the following fields.
+    #[prost(string, tag = "8")]
+    pub app_secret: ::prost::alloc::string::String,
+    /// Name of a secret.
+    #[prost(string, tag = "9")]
+    pub verify_token: ::prost::alloc::string::String,
+    /// Sites that may show the web chat.
+    #[prost(string, repeated, tag = "10")]
+    pub origins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";

@@ -2459,7 +2459,8 @@ pub struct Bot {
     /// Most messages of one guest that the bot answers on one day: at most 1,000,000. 0 stands for 100.
     #[prost(uint32, tag = "6")]
     pub guest_messages_per_day: u32,
-    /// Chat services by name: "telegram", "whatsapp", "slack", "discord", "matrix" or "mail".
+    /// Chat services by name: "telegram", "whatsapp", "whatsapp_cloud", "web", "slack", "discord",
+    /// "matrix" or "mail".
     #[prost(btree_map = "string, message", tag = "7")]
     pub channels: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -2561,7 +2562,7 @@ impl ::prost::Name for Bot {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct BotChannel {
-    /// Name of the secret with the bot's token, for Telegram, Slack, Discord and Matrix.
+    /// Name of the secret with the bot's token, for Telegram, Slack, Discord, Matrix and the Cloud API.
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
     /// Name of the secret with the app-level token, for Slack.
@@ -2570,7 +2571,7 @@ pub struct BotChannel {
     /// Name of the secret with the password, for mail.
     #[prost(string, tag = "3")]
     pub password: ::prost::alloc::string::String,
-    /// The bot's own address, for Matrix and mail.
+    /// The bot's own address, for Matrix and mail; the id of its phone number for the Cloud API.
     #[prost(string, tag = "4")]
     pub account: ::prost::alloc::string::String,
     /// URL of the service's server, or the host name for mail.
@@ -2582,6 +2583,15 @@ pub struct BotChannel {
     /// Ids of invited guests, at most 256.
     #[prost(string, repeated, tag = "7")]
     pub invited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the secret that signs webhooks: Meta's app secret, or Slack's signing secret.
+    #[prost(string, tag = "8")]
+    pub app_secret: ::prost::alloc::string::String,
+    /// Name of the secret with which Meta checks the webhook's address.
+    #[prost(string, tag = "9")]
+    pub verify_token: ::prost::alloc::string::String,
+    /// Sites that may show the web chat, like "<https://shop.example",> at most 16.
+    #[prost(string, repeated, tag = "10")]
+    pub origins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";
@@ -22789,6 +22799,10 @@ pub struct SayInConversationRequest {
     /// Idempotency key. A repeated call with the same key sends nothing.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// Sent in place of `text`, which then only tells the bot and the owner what the guest has read.
+    /// WhatsApp's Cloud API takes nothing else from 24 hours after the guest's last message on.
+    #[prost(message, optional, tag = "5")]
+    pub template: ::core::option::Option<MessageTemplate>,
 }
 impl ::prost::Name for SayInConversationRequest {
     const NAME: &'static str = "SayInConversationRequest";
@@ -22812,6 +22826,30 @@ impl ::prost::Name for SayInConversationResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.SayInConversationResponse".into()
+    }
+}
+/// A text that Meta has approved for a WhatsApp account.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct MessageTemplate {
+    /// Name of the template.
+    #[prost(string, tag = "1")]
+    pub template_id: ::prost::alloc::string::String,
+    /// Its language, like "en_US".
+    #[prost(string, tag = "2")]
+    pub language: ::prost::alloc::string::String,
+    /// The values for its body, in their order: at most 20, with 4,000 bytes together.
+    #[prost(string, repeated, tag = "3")]
+    pub values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for MessageTemplate {
+    const NAME: &'static str = "MessageTemplate";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.MessageTemplate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.MessageTemplate".into()
     }
 }
 /// Generated client implementations.

@@ -16,6 +16,7 @@ fn draft(audience: Audience) -> AgentDraft {
         server: "server".into(),
         me: vec!["1".into()],
         invited: vec!["2".into()],
+        ..BotChannel::default()
     };
     let bot = Bot {
         persona: "persona".into(),
@@ -68,6 +69,10 @@ pub fn supporting() -> Operation {
         BotTools { route: "orders".parse().unwrap(), tools: vec!["book".into()] },
     )];
     bot.knowledge = true;
+    let channel = &mut bot.channels[0].1;
+    channel.app_secret = "signing".parse().ok();
+    channel.verify_token = "verify".parse().ok();
+    channel.origins = vec!["https://shop.example".into()];
     bot.call_person = true;
     bot.notice = "A machine answers.".into();
     let [contains, lacks, calls, never_calls] =

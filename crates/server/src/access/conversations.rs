@@ -24,6 +24,7 @@ const ID_BYTES_MAX: usize = 512;
 const TOKEN_BYTES_MAX: usize = 1_024;
 /// Longest answer of a person, in characters. Telegram takes 4,096.
 const ANSWER_CHARS_MAX: usize = 4_000;
+const TEMPLATE_VALUES_MAX: usize = 20;
 const PAGE_SIZE: u32 = 100;
 const CONVERSATIONS_MAX: u32 = 5_000;
 const MESSAGES_MAX: u32 = 1_000;
@@ -87,6 +88,27 @@ fn parse_answer(text: &str) -> Result<String, Status> {
         return Err(invalid_field("MESSAGE_EMPTY", "text", "", "is empty: write an answer"));
     }
     Ok(text.into())
+}
+
+fn parse_template(template: &v1::MessageTemplate) -> Result<serde_json::Value, Status> {
+    let v1::MessageTemplate { template_id: name, language, values } = template;
+    let is_word = |text: &str| {
+        (1..=ID_BYTES_MAX).contains(&text.len())
+            && text.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+    };
+    if !is_word(name) || !is_word(language) {
+        return Err(invalid_field(
+            "INVALID_NAME",
+            "template",
+            name,
+            "needs a name like table_ready, and a language like en_US",
+        ));
+    }
+    if values.len() > TEMPLATE_VALUES_MAX || values.concat().len() > ANSWER_CHARS_MAX {
+        let why = format!("may have {TEMPLATE_VALUES_MAX} values with {ANSWER_CHARS_MAX} bytes");
+        return Err(invalid_field("TOO_LONG", "template.values", "", why));
+    }
+    Ok(serde_json::json!({"name": name, "language": language, "values": values}))
 }
 
 fn page_size(stated: u32, max: u32) -> u32 {
@@ -265,6 +287,7 @@ impl ConversationService for Agents {
     ) -> Answer<v1::SayInConversationResponse> {
         let asked = request.get_ref();
         let order = Order::Say {
+            template: asked.template.as_ref().map(parse_template).transpose()?,
             conversation: parse_id("conversation", &asked.conversation)?,
             text: parse_answer(&asked.text)?,
             request_id: request_id(asked.request_id.clone())?,

@@ -14,6 +14,7 @@ mod client;
 mod delivery;
 mod rate;
 mod service;
+mod signatures;
 
 pub(crate) use client::Client;
 pub(crate) use delivery::Courier;

@@ -55,7 +55,9 @@ pub(super) fn path_of(request: &HttpRequest) -> &str {
 /// Returns the entry of an agent's stored paths that covers `path`.
 pub(super) fn stored_as<'a>(agent: &'a Agent, path: &str) -> Option<&'a str> {
     let mut listed = agent.spec.stored_paths.iter().map(String::as_str);
-    listed.find(|listed| public_port(path, std::iter::once((*listed, 0))).is_some())
+    listed
+        .find(|listed| public_port(path, std::iter::once((*listed, 0))).is_some())
+        .or_else(|| Some(super::signatures::signed_path(agent, path)?.0))
 }
 
 /// Returns an agent if the agent exists and should run.
@@ -120,6 +122,8 @@ impl Service {
             };
             CheckPathResponse {
                 is_stored: agent.is_some(),
+                is_signed: agent
+                    .is_some_and(|it| super::signatures::signed_path(it, path).is_some()),
                 passes_errors: state.compatibility().webhooks_pass_errors,
                 must_queue: agent
                     .is_some_and(|it| !is_up(it) || state.webhooks_of(id).next().is_some()),
@@ -143,7 +147,12 @@ impl Service {
         if raft.read(|state| key.as_ref().is_some_and(|it| state.requests().contains_key(&it.id))) {
             return Ok(());
         }
-        if !self.look_up(&agent, path_of(&request)).is_stored {
+        let is_admitted = |state: &State| {
+            running(state, &agent).is_some_and(|it| {
+                super::signatures::admits(state, &self.api.secrets.sealing, it, &request)
+            })
+        };
+        if !self.look_up(&agent, path_of(&request)).is_stored || !raft.read(is_admitted) {
             return Err(Status::not_found("no running agent has this stored path"));
         }
         let sealed: Vec<u8> = seal_webhook(&self.api.secrets.sealing, &agent, &request);

@@ -130,6 +130,7 @@ impl Api {
                 let message = v1::SayInConversationRequest {
                     name: resource::agent(&bot),
                     conversation: id.clone(),
+                    template: None,
                     text: cut(text, TEXT_MAX),
                     request_id: format!("task-{}-{}", task.id, task.serial),
                 };

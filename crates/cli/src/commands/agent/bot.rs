@@ -38,8 +38,9 @@ pub struct BotOptions {
     skills: Vec<(String, String)>,
     /// Chat service, like telegram,token=SECRET,me=4711; may be repeated
     ///
-    /// The keys token, app_token and password name secrets. The other keys are account, server, me
-    /// and invited. Repeat me or invited for several ids. Other keys keep their values.
+    /// The keys token, app_token, password, app_secret and verify_token name secrets. The others
+    /// are account, server, origins, me and invited. Repeat the last three for several values.
+    /// Other keys keep their values.
     #[arg(long = "channel", value_name = "NAME[,KEY=VALUE]...")]
     channels: Vec<String>,
     /// People whom the bot answers: me, invited or everyone [default: me]
@@ -131,10 +132,16 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
             "token" => &mut channel.token,
             "app_token" => &mut channel.app_token,
             "password" => &mut channel.password,
+            "app_secret" => &mut channel.app_secret,
+            "verify_token" => &mut channel.verify_token,
             "account" => &mut channel.account,
             "server" => &mut channel.server,
-            "me" | "invited" => {
-                let ids = if key == "me" { &mut channel.me } else { &mut channel.invited };
+            "me" | "invited" | "origins" => {
+                let ids = match key.as_str() {
+                    "me" => &mut channel.me,
+                    "invited" => &mut channel.invited,
+                    _ => &mut channel.origins,
+                };
                 if is_first {
                     ids.clear();
                 }
@@ -142,7 +149,8 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
                 continue;
             }
             _ => bail!(
-                "{key} is no key: use token, app_token, password, account, server, me or invited"
+                "{key} is no key: use token, app_token, password, app_secret, verify_token, \
+                 account, server, origins, me or invited"
             ),
         };
         ensure!(is_first, "{key} is there twice: state it once");

@@ -26,6 +26,7 @@ mod setup;
 mod several;
 pub mod sheet;
 pub mod update;
+mod web_chat;
 
 use std::{collections::BTreeMap, process::ExitCode};
 
@@ -155,6 +156,8 @@ pub enum Agent {
     /// Example: `fleet-cluster agent tools shop/support sessions_list '{}'`
     #[command(alias = "tool")]
     Tools(send::Tools),
+    /// Serve a bot's web chat on this machine, and print its link
+    WebChat(web_chat::WebChat),
     /// Ask a bot the questions of its tests; exits with 1 if one fails
     Test {
         /// The bot, as FLEET/AGENT
@@ -319,6 +322,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
         Agent::ResetConfig { agent } => reset_config::run(global, &client, &agent).await?,
         Agent::Send(args) => send::send(global, &client, args).await?,
         Agent::Test { agent } => bot_tests::run(global, &client, &agent).await?,
+        Agent::WebChat(args) => web_chat::run(&client, args).await?,
         Agent::Tools(args) => send::tools(global, &client, args).await?,
         Agent::Connect(args) => connect::run(&client, args).await?,
         Agent::Explain { agent } => explain(global, &client, &agent).await?,

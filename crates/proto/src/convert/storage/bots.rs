@@ -14,6 +14,9 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         server: it.server.clone(),
         me: it.me.clone(),
         invited: it.invited.clone(),
+        app_secret: secret_text(it.app_secret.as_ref()),
+        verify_token: secret_text(it.verify_token.as_ref()),
+        origins: it.origins.clone(),
     };
     let tools = |(name, it): &(String, BotTools)| {
         (name.clone(), wire::BotTools { route: it.route.to_string(), tools: it.tools.clone() })
@@ -55,6 +58,9 @@ fn get_channel(channel: wire::BotChannel) -> Result<BotChannel> {
         server: channel.server,
         me: channel.me,
         invited: channel.invited,
+        app_secret: secret(&channel.app_secret)?,
+        verify_token: secret(&channel.verify_token)?,
+        origins: channel.origins,
     })
 }
 

@@ -28,12 +28,19 @@ const MODEL: Question<'_> =
 const PERSONA: Question<'_> =
     Question { text: "Persona (one line, or @FILE)", option: "--persona", is_secret: false };
 const TOKEN: Question<'_> = Question {
-    text: "Telegram token from @BotFather (hidden; Enter for no channel)",
+    text: "Telegram token from @BotFather (hidden; Enter if you have none)",
     option: "--token-file",
     is_secret: true,
 };
 const AUDIENCE: Question<'_> =
     Question { text: "Who may write (me, or everyone)", option: "--audience", is_secret: false };
+const WEB_CHAT: Question = Question {
+    text: "Web chat for everyone who has its link (yes, or no)",
+    option: "--channel",
+    ..AUDIENCE
+};
+/// The gateway that has a web chat.
+const WEB_RUNTIME: &str = "nanobot";
 
 /// The instructions and tools for the audience `me` fill most of a smaller context.
 const SMALL_CONTEXT_TOKENS: u64 = 16_000;
@@ -51,6 +58,10 @@ pub fn read_options(args: &mut Setup) -> Result<()> {
     let server = args.telegram_server.as_deref().map(base_url);
     args.telegram_server = server.transpose().context("--telegram-server")?;
     if args.token_file.is_some() || args.audience.is_some() {
+        ensure!(
+            args.channel != Some(Channel::Web),
+            "--token-file and --audience belong to Telegram: a web chat is open to everyone"
+        );
         ensure!(
             args.channel.replace(Channel::Telegram) != Some(Channel::None),
             "--token-file and --audience need a channel: leave out `--channel none`"
@@ -222,7 +233,9 @@ async fn ask_audience(args: &Setup, account: &Account, bot_exists: bool) -> Resu
 }
 
 /// Asks all questions that no option answers.
-pub async fn ask_all(args: &Setup, bot_exists: bool) -> Result<Answers> {
+pub async fn ask_all(args: &Setup, runtime: &str, bot_exists: bool) -> Result<Answers> {
+    let mut has_web_chat = args.channel == Some(Channel::Web);
+    ensure!(!has_web_chat || runtime == WEB_RUNTIME, "--channel web needs --runtime {WEB_RUNTIME}");
     let (provider, needs_key) = ask_provider(args).await?;
     if provider.is_local() {
         eprintln!("  each machine that may run the bot needs a server at {}", provider.url);
@@ -234,15 +247,22 @@ pub async fn ask_all(args: &Setup, bot_exists: bool) -> Result<Answers> {
     };
     let mut telegram = None;
     let server = args.telegram_server.as_deref();
-    if args.channel != Some(Channel::None)
+    if matches!(args.channel, None | Some(Channel::Telegram))
         && let Some(account) = ask_token(args, server, args.channel.is_some()).await?
     {
         let audience = ask_audience(args, &account, bot_exists).await?;
         telegram = Some((account, audience));
+    } else if args.channel.is_none() && runtime == WEB_RUNTIME {
+        let check = async |answer: &str| match answer.to_lowercase().as_str() {
+            "yes" | "y" => Ok(true),
+            "no" | "n" => Ok(false),
+            _ => bail!("write yes or no"),
+        };
+        has_web_chat = WEB_CHAT.ask(None, check).await?;
     }
     let time_zone = args.time_zone.clone().unwrap_or_else(own_zone);
     eprintln!("  the bot's time zone is {time_zone}; `time_zone` in the manifest changes it");
-    Ok(Answers { model, persona, telegram, time_zone })
+    Ok(Answers { model, persona, telegram, time_zone, has_web_chat })
 }
 
 /// Asks for the secrets that a manifest names and the cluster lacks.

@@ -59,6 +59,7 @@ pub struct Answers {
     pub model: Model,
     pub persona: String,
     pub time_zone: String,
+    pub has_web_chat: bool,
     pub telegram: Option<(Account, Audience)>,
 }
 
@@ -88,7 +89,8 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
     let mut agent = json!({"runtime": runtime, "model": format!("main/{name}")});
     agent["bot"] = json!({"persona": answers.persona, "audience": "me"});
     agent["bot"]["time_zone"] = answers.time_zone.as_str().into();
-    let has_guests = matches!(answers.telegram, Some((_, Audience::Everyone)));
+    let has_guests =
+        answers.has_web_chat || matches!(answers.telegram, Some((_, Audience::Everyone)));
     let history = if has_guests { GUEST_HISTORY_TOKENS } else { OWNER_HISTORY_TOKENS };
     let room = context_tokens.filter(|it| *it >= 1_000).map_or(history, |it| it / 2);
     agent["bot"]["history_tokens"] = history.min(room).into();
@@ -109,14 +111,17 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
         if let Some(server) = &account.server {
             channel["server"] = server.as_str().into();
         }
-        match audience {
-            Audience::Me(id) => channel["me"] = id.to_string().into(),
-            Audience::Everyone => {
-                agent["bot"]["audience"] = "everyone".into();
-                agent["tokens_per_day"] = TOKENS_PER_DAY.into();
-            }
+        if let Audience::Me(id) = audience {
+            channel["me"] = id.to_string().into();
         }
         agent["bot"]["channels"]["telegram"] = channel;
+    }
+    if answers.has_web_chat {
+        agent["bot"]["channels"]["web"] = json!({});
+    }
+    if has_guests {
+        agent["bot"]["audience"] = "everyone".into();
+        agent["tokens_per_day"] = TOKENS_PER_DAY.into();
     }
     let fleet = json!({"models": {"main": route}, "agents": {id.agent.as_str(): agent}});
     let text = yaml_writer::to_string(&json!({"fleets": {id.fleet.as_str(): fleet}}))?;
@@ -188,6 +193,16 @@ impl Written {
         self.agent["bot"]["channels"]["telegram"][key].as_str().map(Into::into)
     }
 
+    pub(super) fn channel(&self) -> Channel {
+        if self.telegram("token").is_some() {
+            Channel::Telegram
+        } else if self.agent["bot"]["channels"].get("web").is_some() {
+            Channel::Web
+        } else {
+            Channel::None
+        }
+    }
+
     fn has_audience(&self, answer: &str) -> bool {
         let stated = self.agent["bot"]["audience"].as_str().unwrap_or("me");
         match interview::audience(answer) {
@@ -220,7 +235,7 @@ impl Written {
             ("--key-file", args.key_file.as_ref().map(|_| self.key_secret().is_some())),
             ("--model", args.model.as_ref().map(|it| self.model == *it)),
             ("--persona", args.persona.as_ref().map(|it| self.agent["bot"]["persona"] == *it)),
-            ("--channel", args.channel.map(|it| (it == Channel::Telegram) == has_telegram)),
+            ("--channel", args.channel.map(|it| it == self.channel())),
             ("--audience", args.audience.as_ref().map(|it| self.has_audience(it))),
             ("--telegram-server", server.map(|it| self.telegram("server") == Some(it))),
         ];

@@ -106,6 +106,7 @@ pub struct Setup {
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Channel {
     Telegram,
+    Web,
     None,
 }
 
@@ -192,7 +193,7 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
         let present = claim_fleet(&client, &args, &id).await?;
         let runtime =
             cluster::runtime(&client, args.runtime.as_deref(), present.as_deref()).await?;
-        let answers = interview::ask_all(&args, present.is_some()).await?;
+        let answers = interview::ask_all(&args, &runtime, present.is_some()).await?;
         // Somebody may have taken the name during the questions.
         claim_fleet(&client, &args, &id).await?;
         manifest::write(&path, &manifest::text(&id, &runtime, &answers)?, args.replace)?;
@@ -211,6 +212,10 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
         return Err(refusal(format!("{id} is stopped: run `fleet-cluster agent start {id}`")));
     }
     eprintln!("{id} is set up. To change it, edit {shown} and run `fleet-cluster apply {shown}`");
-    eprintln!("try it: fleet-cluster agent send {id} Hello");
+    if Written::read(&path, &id)?.channel() == Channel::Web {
+        eprintln!("open its chat: fleet-cluster agent web-chat {id}");
+    } else {
+        eprintln!("try it: fleet-cluster agent send {id} Hello");
+    }
     Ok(ExitCode::SUCCESS)
 }

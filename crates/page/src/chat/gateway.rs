@@ -1,0 +1,79 @@
+//! Sends the requests of the web chat to a bot's channel. All of them are safe to repeat.
+
+use std::time::Duration;
+
+use fleet_proto::error::reason;
+use fleet_types::AgentId;
+use futures::{FutureExt, future::BoxFuture};
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use serde_json::Value;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{sleep, timeout},
+};
+use tonic::{Code, Status};
+
+/// Nodes remove such headers from webhooks, so the bot knows that a request has passed the limits.
+const MARK: &str = "x-forwarded-by";
+const REPLY_BYTES_MAX: usize = 1 << 20;
+/// A bot holds a request for news for 3 s.
+const NEWS_MAX: Duration = Duration::from_secs(5);
+/// A reply can wait 10 s for the copy of HOME.
+const ATTEMPT_MAX: Duration = Duration::from_secs(12);
+/// Longest wait for a bot that moves.
+const ABSENCE_MAX: Duration = Duration::from_secs(30);
+pub(super) const PAUSE: Duration = Duration::from_millis(400);
+
+type Connecting = BoxFuture<'static, Result<SendRequest<String>, Status>>;
+
+pub(super) struct Gateways(Box<dyn Fn(AgentId) -> Connecting + Send + Sync>);
+
+async fn exchange(mut sender: SendRequest<String>, body: &Value) -> Option<Value> {
+    let request = Request::post(super::PATH).header("host", "localhost").header(MARK, "chat");
+    let answer = sender.send_request(request.body(body.to_string()).ok()?).await.ok()?;
+    let bytes = Limited::new(answer.into_body(), REPLY_BYTES_MAX).collect().await.ok()?.to_bytes();
+    serde_json::from_slice(&bytes).ok()
+}
+
+impl Gateways {
+    pub(super) fn new<C, F>(open: impl Fn(AgentId) -> F + Send + Sync + 'static) -> Self
+    where
+        C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = Result<C, Status>> + Send + 'static,
+    {
+        Self(Box::new(move |bot| {
+            let opening = open(bot);
+            let connecting = async move {
+                let (sender, transfer) = handshake(TokioIo::new(opening.await?))
+                    .await
+                    .map_err(|it| Status::unavailable(it.to_string()))?;
+                tokio::spawn(transfer);
+                Ok(sender)
+            };
+            connecting.boxed()
+        }))
+    }
+
+    pub(super) async fn ask(&self, bot: &AgentId, body: Value) -> Result<Value, StatusCode> {
+        let limit = if body["op"] == "news" { NEWS_MAX } else { ATTEMPT_MAX };
+        let attempts = async {
+            loop {
+                match self.0(bot.clone()).await {
+                    Ok(sender) => {
+                        if let Ok(Some(reply)) = timeout(limit, exchange(sender, &body)).await {
+                            return Ok(reply);
+                        }
+                    }
+                    Err(error) if error.code() == Code::Unavailable || reason(&error).is_none() => {
+                    }
+                    Err(_) => return Err(StatusCode::NOT_FOUND),
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        timeout(ABSENCE_MAX, attempts).await.unwrap_or(Err(StatusCode::SERVICE_UNAVAILABLE))
+    }
+}

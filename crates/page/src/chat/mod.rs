@@ -1,0 +1,217 @@
+//! The web chat of bots, at `/chat/FLEET/AGENT`.
+//!
+//! The bot's channel `web` stores each chat in HOME, so any node can serve any visitor. A browser
+//! draws a secret, whose hash is the visitor's id. The owner sees only that hash.
+//!
+//! - `gateway.rs` talks to a bot, and `news.rs` lets all waiting visitors share one request to it.
+//! - `newcomers.rs` limits new visitors by their address, which no bot learns.
+//! - `local.rs` serves a chat on an operator's machine.
+//!
+//! # Guarantees
+//! - A message gets its 2xx after the copy of HOME has it, like any webhook.
+//! - A bot supplies no script, markup or header, because the owners' page has the same origin.
+
+mod gateway;
+pub mod local;
+mod newcomers;
+mod news;
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_client::callers::Caller;
+use fleet_proto::convert::bots::is_origin;
+use fleet_types::AgentId;
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use hyper::body::Incoming;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::timeout,
+};
+use tonic::Status;
+
+use self::{gateway::Gateways, newcomers::Newcomers, news::News};
+use crate::{
+    REQUEST_MAX,
+    answers::{Answer, answer, json_answer, refusal},
+    site::read_body,
+};
+
+/// The public path of a bot's channel.
+pub const PATH: &str = "/chat";
+const PREFIX: &str = "/chat/";
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'self'";
+const BODY_BYTES_MAX: usize = 32 << 10;
+const TEXT_CHARS_MAX: usize = 4_000;
+/// Length of a secret and of a message's id, in hexadecimal digits.
+const DIGITS: usize = 32;
+/// Proxies close a request after 60 s.
+const WAIT_S_MAX: u64 = 50;
+
+/// Returns whether a path belongs to the web chat.
+pub fn is_asked(path: &str) -> bool {
+    path.starts_with(PREFIX)
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Wish {
+    Write {
+        id: String,
+        text: String,
+    },
+    /// Waits until the chat has another version.
+    Read {
+        version: String,
+        wait_s: u64,
+        /// From the previous reply. With it, a quiet chat costs the bot nothing.
+        unchanged_at: Option<String>,
+    },
+}
+
+/// Serves the web chats of all bots.
+pub struct Chat {
+    gateways: Gateways,
+    news: News,
+    newcomers: Newcomers,
+}
+
+fn is_random(text: &str) -> bool {
+    text.len() == DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
+fn explain(status: StatusCode) -> Answer {
+    refusal(
+        status,
+        match status {
+            StatusCode::BAD_REQUEST => {
+                "The request is not valid. A message has 1 to 4,000 characters."
+            }
+            StatusCode::NOT_FOUND => "This chat is closed, or does not exist.",
+            StatusCode::TOO_MANY_REQUESTS => {
+                "This chat takes no more messages now. Try again later."
+            }
+            _ => "The chat does not answer right now. Try again in a moment.",
+        },
+    )
+}
+
+impl Chat {
+    /// Returns a server that reaches the [`PATH`] of a bot through `open`.
+    pub fn new<C, F>(open: impl Fn(AgentId) -> F + Send + Sync + 'static) -> Arc<Self>
+    where
+        C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = Result<C, Status>> + Send + 'static,
+    {
+        Arc::new(Self {
+            gateways: Gateways::new(open),
+            news: News::default(),
+            newcomers: Newcomers::default(),
+        })
+    }
+
+    async fn page(&self, bot: &AgentId) -> Result<Answer, StatusCode> {
+        let about = self.gateways.ask(bot, json!({"op": "about"})).await?;
+        let origins = about["origins"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let policy =
+            format!("{POLICY} {}", Vec::from_iter(origins.filter(|it| is_origin(it))).join(" "));
+        let mut page = answer(
+            StatusCode::OK,
+            "text/html; charset=utf-8",
+            include_str!("../../assets/visitor.html").into(),
+        );
+        page.headers_mut()
+            .insert(header::CONTENT_SECURITY_POLICY, policy.parse().expect("plain text"));
+        Ok(page)
+    }
+
+    async fn read(
+        self: &Arc<Self>,
+        bot: &AgentId,
+        visitor: &str,
+        version: &str,
+        wait_s: u64,
+        unchanged_at: Option<String>,
+    ) -> Result<Value, StatusCode> {
+        let request = json!({"op": "read", "visitor": visitor, "version": version});
+        let reply = match unchanged_at.filter(|_| self.news.follows(bot)) {
+            Some(position) => json!({"unchanged_at": position}),
+            None => self.gateways.ask(bot, request.clone()).await?,
+        };
+        let Some(position) = reply["unchanged_at"].as_str() else { return Ok(reply) };
+        let wait = Duration::from_secs(wait_s.min(WAIT_S_MAX));
+        match timeout(wait, self.await_change(bot, visitor, position)).await {
+            Ok(()) => self.gateways.ask(bot, request).await,
+            Err(_) => Ok(reply),
+        }
+    }
+
+    async fn converse(
+        self: &Arc<Self>,
+        bot: &AgentId,
+        request: Request<Incoming>,
+        caller: &Caller,
+    ) -> Result<Value, StatusCode> {
+        let (head, body) = request.into_parts();
+        let secret = head
+            .headers
+            .get(header::AUTHORIZATION)
+            .and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
+        let secret = secret.filter(|it| is_random(it)).ok_or(StatusCode::BAD_REQUEST)?;
+        let visitor = const_hex::encode(&Sha256::digest(format!("{bot} {secret}"))[..12]);
+        let body =
+            timeout(REQUEST_MAX, read_body(body, BODY_BYTES_MAX)).await.ok().and_then(Result::ok);
+        match body.and_then(|it| serde_json::from_slice(&it).ok()) {
+            Some(Wish::Read { version, wait_s, unchanged_at }) if version.len() <= DIGITS => {
+                self.read(bot, &visitor, &version, wait_s, unchanged_at).await
+            }
+            Some(Wish::Write { id, text })
+                if is_random(&id)
+                    && !text.trim().is_empty()
+                    && text.chars().count() <= TEXT_CHARS_MAX =>
+            {
+                let mut request =
+                    json!({"op": "write", "visitor": visitor, "id": id, "text": text});
+                let mut reply = self.gateways.ask(bot, request.clone()).await?;
+                if reply["is_unknown"] == true {
+                    // The bot counts a refusal, so that its owner learns of it.
+                    request["is_admitted"] =
+                        self.newcomers.admit(bot, caller.machine, &visitor).into();
+                    reply = self.gateways.ask(bot, request).await?;
+                }
+                if reply["is_stored"] == true {
+                    Ok(json!({}))
+                } else {
+                    Err(StatusCode::TOO_MANY_REQUESTS)
+                }
+            }
+            _ => Err(StatusCode::BAD_REQUEST),
+        }
+    }
+
+    /// Answers a request. Its connection counts as silent, so visitors make room for webhooks.
+    pub async fn answer(self: &Arc<Self>, request: Request<Incoming>, caller: &Caller) -> Answer {
+        let file = |kind, text: &str| Ok(answer(StatusCode::OK, kind, text.into()));
+        let result = match request.uri().path().strip_prefix(PREFIX).unwrap_or_default() {
+            "visitor.js" => file("text/javascript", include_str!("../../assets/visitor.js")),
+            "widget.js" => file("text/javascript", include_str!("../../assets/widget.js")),
+            "visitor.css" => file("text/css", include_str!("../../assets/visitor.css")),
+            name => match name.trim_end_matches('/').parse() {
+                Ok(bot) if request.method() == Method::POST => {
+                    self.converse(&bot, request, caller).await.map(|it| json_answer(&it))
+                }
+                Ok(bot) => self.page(&bot).await,
+                Err(_) => Err(StatusCode::NOT_FOUND),
+            },
+        };
+        let mut answer = result.unwrap_or_else(explain);
+        for (name, value) in [("x-content-type-options", "nosniff"), ("cache-control", "no-store")]
+        {
+            answer.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        answer
+    }
+}
