@@ -111,7 +111,7 @@ accept_runtime() {
 #
 # The search for the fitting parts runs fetched code, so it runs without root, in a folder that links to the libraries.
 refresh_nanobot() {
-  local into=$1 work=${1%/*}/.${1##*/} sources=$root/gateways/nanobot/tuning lost schema
+  local into=$1 work=${1%/*}/.${1##*/} sources=$root/gateways/nanobot/tuning lost schema channel
   ! cmp -s <(cat "$sources"/*.*) <(cat "$into"/tuning/*.*) || return 0
   say "renewing the tuning of $into"
   rm -rf "$work"
@@ -133,6 +133,9 @@ refresh_nanobot() {
     sync --file-system "$work"
     [ ! -e "$into/tuning" ] || mv -T "$into/tuning" "$work/previous"
     mv -T "$work/tuning" "$into/tuning"
+    for channel in "$work"/channels/*; do
+      [ ! -d "$channel" ] || install -d -m 755 "$into/channels/${channel##*/}"
+    done
     sync --file-system "$into"
   fi
   rm -rf "$work"

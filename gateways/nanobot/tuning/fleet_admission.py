@@ -17,6 +17,7 @@ from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_questions import Inbox
 from fleet_rules import RULES
+from fleet_service import WEB
 from fleet_sessions import guest_id
 from fleet_store import Store, fingerprint, spawn
 
@@ -60,9 +61,10 @@ class Counts:
         guest = self.guests_of_sessions.get(session, "")
         if usage and guest in self.messages:
             cached = usage.cache_read_tokens or 0
-            self.tokens.setdefault(guest, Counter()).update(
-                input=usage.input_tokens - cached, cached=cached, output=usage.output_tokens
-            )
+            for payer in (guest, WEB) if session.startswith(f"{WEB}:") else (guest,):
+                self.tokens.setdefault(payer, Counter()).update(
+                    input=usage.input_tokens - cached, cached=cached, output=usage.output_tokens
+                )
             self.save()
 
     def take(self, guest: str) -> bool:

@@ -25,7 +25,7 @@ def person_of(channel: str, sender: object) -> str:
         case "telegram":
             # A user name follows the number, and its holder can change the name.
             return str(sender).partition("|")[0]
-        case "whatsapp":
+        case "whatsapp" | "whatsapp_cloud":
             return str(sender).removeprefix("+")
         case "email":
             return str(sender).lower()

@@ -10,6 +10,7 @@ import inspect
 import json
 import time
 from contextlib import closing, suppress
+from datetime import datetime
 from typing import Any
 
 import fleet_desk
@@ -22,7 +23,7 @@ from fleet_outbox import ANSWERS_MAX
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_persons import CHANNEL, NAME_CHARACTERS_MAX
 from fleet_questions import KEY
-from fleet_service import services
+from fleet_service import CLOUD, services
 from fleet_sessions import (
     ACCOUNTS,
     BY_OWNER,
@@ -47,6 +48,11 @@ QUEUE_PAUSE_S: float = 0.01
 RETENTION_PAUSE_S: float = 3600
 # New messages wait while the retention deletes this many sessions.
 RETENTION_BATCH: int = 200
+# In a session: the time of its last turn, and the key of the message that began the turn.
+TURN: str = "_fleet_turn"
+# In the message of a hand-back: that key, so that a repeated call of a tool books only once.
+RESUMES: str = "_fleet_resumes"
+WHATSAPP_WINDOW_S: float = 24 * 3600
 NO_CHANNEL: str = "it has no such channel: copy the guest from `conversation list`"
 THREAD_KEYS: tuple[str, ...] = ("message_thread_id", "thread_root_event_id", "subject")
 # A channel types until it sends an answer. These methods end that, with their further arguments.
@@ -98,6 +104,14 @@ def controls() -> Controls:
 
 def sender_of(message: Any) -> str:
     return guest_id(message.channel, message.sender_id)
+
+
+def first_key_of(message: Any) -> str:
+    return str(message.metadata.get(RESUMES) or message.metadata[KEY])
+
+
+def time_of(record: Json) -> float:
+    return datetime.fromisoformat(record["timestamp"]).timestamp() if "timestamp" in record else 0
 
 
 async def look(method: Function, argument: str) -> Any:
@@ -195,8 +209,9 @@ async def take_over(request: Json) -> None:
 
 
 async def answer_open_messages(found: Session) -> None:
-    records = (await inbox().agent.sessions.state.get(found.key)).messages
-    authors = [author_of(it) for it in records if author_of(it) and not it.get("tool_calls")]
+    session = await inbox().agent.sessions.state.get(found.key)
+    records = [it for it in session.messages if author_of(it) and not it.get("tool_calls")]
+    authors = [author_of(it) for it in records]
     if authors[-1:] != ["guest"] or found.guest in controls().blocked or is_busy(found.key):
         return
     key = fingerprint(found.key, time.time())
@@ -204,6 +219,9 @@ async def answer_open_messages(found: Session) -> None:
         *split_guest(found.guest), found.chat, fleet_desk.DESK["hand_back"]
     )
     message.metadata = found.route | {"first_name": found.name}
+    began, first_key = session.metadata.get(TURN, (0, key))
+    if all(time_of(it) < began for it in records if author_of(it) != "guest"):
+        message.metadata[RESUMES] = first_key
     message.session_key_override = found.key
     books[found.channel].take(found.chat, message.metadata)
     inbox().ask(message, key)
@@ -235,6 +253,17 @@ def check_writable(found: Session, order: str) -> None:
         raise Refusal("not_now", "it is answering this guest")
 
 
+def check_template(channel: str, records: list[Json], template: Json | None) -> None:
+    """Meta would accept a late text, and drop it afterwards."""
+    if template and channel != CLOUD:
+        raise Refusal("unsupported", f"only the channel {CLOUD} has templates")
+    if channel == CLOUD and not template:
+        asked = [time_of(it) for it in records if author_of(it) == "guest"]
+        if asked and time.time() - asked[-1] > WHATSAPP_WINDOW_S:
+            late = "this guest has not written for 24 hours: use `conversation say --template`"
+            raise Refusal("unsupported", late)
+
+
 async def answer(request: Json) -> None:
     found: Session = await look(Sessions.get, request["conversation"])
     key = fingerprint(found.key, request["request_id"])
@@ -242,12 +271,13 @@ async def answer(request: Json) -> None:
     if any(it.get(BY_OWNER) == key for it in session.messages):
         return
     check_writable(found, request["op"])
+    check_template(found.channel, session.messages, request.get("template"))
     channel = inbox().manager.get_channel(found.channel)
     if not channel or len(inbox().outbox.answers) >= ANSWERS_MAX:
         raise Refusal("refused", f"its channel {found.channel} is off or takes no answers")
     if key not in inbox().store.known:
         make = find("nanobot.bus.events:OutboundMessage")
-        route = found.route | {"force_send": True}
+        route = found.route | {"force_send": True, BY_OWNER: key, "template": request.get("template")}
         message = make(found.channel, found.chat, request["text"], metadata=route)
         services[found.channel].resume(channel, message)
         inbox().outbox.set_unsent([*inbox().outbox.unsent, key])
@@ -368,6 +398,7 @@ def follow_messages() -> None:
         # A job has the metadata of the question that made the job, but another sender.
         if fleet_inbox.opened and (question := inbox().questions.get(message.metadata.get(KEY))):
             note_guest(session, question.message)
+            session.metadata[TURN] = [time.time(), first_key_of(question.message)]
 
 
 def quieten_telegram() -> None:

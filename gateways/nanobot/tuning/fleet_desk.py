@@ -12,13 +12,20 @@ from fleet_inbox import inbox
 from fleet_node import ask_node
 from fleet_patch import find
 from fleet_rules import RULES
-from fleet_sessions import WAITS, Json, asides_path, read_asides, read_waits
+from fleet_sessions import (
+    WAITS,
+    Json,
+    asides_path,
+    read_asides,
+    read_waits,
+    web_chat_path,
+)
 from fleet_store import spawn
 
 DESK: Json = RULES["desk"]
 CALLS_PERSON: bool = "call_person" in BOT.tools
 # On these channels, a person's id and this ending name the chat with that person.
-CHAT_ENDINGS: dict[str, str] = {"telegram": "", "whatsapp": "@s.whatsapp.net"}
+CHAT_ENDINGS: dict[str, str] = {"telegram": "", "whatsapp": "@s.whatsapp.net", "whatsapp_cloud": ""}
 
 
 @functools.cache
@@ -92,4 +99,5 @@ async def forget(keys: set[str]) -> None:
         inbox().store.remove(WAITS)
     for key in keys:
         inbox().store.remove(asides_path(key))
+        inbox().store.remove(web_chat_path(key))
     await inbox().store.written()

@@ -20,6 +20,7 @@ from typing import Any
 
 import fleet_admission
 import fleet_attachments
+import fleet_channels
 import fleet_controls
 import fleet_inbox
 import fleet_jobs
@@ -98,6 +99,13 @@ def close_discord() -> None:
         pass
 
 
+def close_slack() -> None:
+    # A guest could ask for `<!channel>`, which notifies every member.
+    @replaces("slack_sdk.web.async_client:AsyncWebClient", "chat_postMessage")
+    def post(original: Function, client: Any, text: str = "") -> Any:
+        return original(client, text=text.replace("<!", "&lt;!"))
+
+
 def close_mail() -> None:
     @replaces("nanobot.channels.email.runtime:EmailChannel", "_reply_subject")
     def subject(original: Function, channel: Any, asked: str) -> Any:
@@ -122,11 +130,13 @@ def apply() -> None:
     fleet_controls.apply()
     fleet_persona.apply()
     fleet_attachments.apply()
+    fleet_channels.apply()
     fleet_inbox.inbox_class = BotInbox
     if BOT.tools:
         fleet_tools.apply()
     if BOT.has_guests:
         fleet_jobs.apply()
+        with_channel("slack", close_slack)
     with_channel("telegram", close_telegram)
     with_channel("discord", close_discord)
     with_channel("email", close_mail)

@@ -14,7 +14,7 @@ import fleet_inbox
 from fleet_books import books
 from fleet_bot import VARIABLE
 from fleet_patch import Function, replaces, with_channel
-from fleet_service import WATCHED, contacts, services
+from fleet_service import ADDED, WATCHED, contacts, services
 
 
 def delivery_of(name: str) -> dict[str, Any]:
@@ -54,7 +54,7 @@ def state_of_library(name: str, channel: Any) -> dict[str, bool]:
             return {"connected": channel._connected, "linked": not hasattr(channel, "needs_link")}
         case "discord":
             return {"connected": bool(channel._client and channel._client.is_ready())}
-        case "slack":
+        case "slack" if name not in contacts:
             session = getattr(channel._socket_client, "current_session", None)
             return {"connected": bool(channel._bot_user_id and session and not session.closed)}
         case _:
@@ -72,7 +72,7 @@ def apply() -> None:
         channels.pop(fleet_inbox.OWN_CHANNEL, None)
         for name, status in channels.items():
             status["delivery"] = delivery_of(name)
-            if name in WATCHED:
+            if name in (*WATCHED, *ADDED, *contacts):
                 add_contact(name, manager.get_channel(name), status)
             elif VARIABLE in os.environ:
                 # A channel that failed to load has none of the attributes.

@@ -43,6 +43,10 @@ def is_event(message: Any, name: str) -> bool:
     return isinstance(message.event, getattr(find("nanobot.bus.outbound_events"), name, ()))
 
 
+def is_text(message: Any) -> bool:
+    return message.event is None or is_event(message, "CommandResultEvent")
+
+
 @dataclass
 class Stream:
     """An answer that the customer sees grow."""
@@ -232,14 +236,14 @@ class Outbox:
             answer.sending = None
             answer_name.set("")
         self.set_unsent([it for it in self.unsent if it not in answer.questions])
-        books[answer.message.channel].refusals.clear()
+        if not services[answer.message.channel].confirms_later:
+            books[answer.message.channel].refusals.clear()
         return 0
 
     def note_failure(self, answer: Answer, error: Exception) -> float:
         channel = answer.message.channel
         chat = answer.message.chat_id
-        # The words of an error may contain a token.
-        answer.error = type(error).__name__
+        answer.error = services[channel].name_of(error)
         answer.failures += 1
         if is_hopeless(error) or services[channel].is_final(error):
             books[channel].refusals.add(chat)

@@ -13,7 +13,7 @@ from fleet_books import books
 from fleet_bot import BOT
 from fleet_outbox import AGE_MAX_S, Outbox, is_event
 from fleet_patch import find
-from fleet_service import services
+from fleet_service import CLOUD, services
 from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn, storable
 
 # Names in the metadata of messages: the key of a question, and the keys that an answer ends.
@@ -51,6 +51,11 @@ class Question:
 
 
 def key_of(message: Any) -> str:
+    # On these two channels, a repeat can have other words about its file or its thread.
+    if message.channel == CLOUD:
+        return fingerprint(CLOUD, message.chat_id, message.metadata["message_id"])
+    if sent_at := message.metadata.get("slack", {}).get("event", {}).get("ts"):
+        return fingerprint(message.channel, message.chat_id, sent_at)
     ids = [str(message.metadata[name]) for name in ID_NAMES if message.metadata.get(name)]
     if not ids:
         return uuid.uuid4().hex
@@ -101,6 +106,9 @@ class Inbox:
         while len(self.questions) + len(self.outbox.answers) >= STORED_MAX:
             await asyncio.sleep(ROOM_PAUSE_S)
 
+    def knows(self, key: str) -> bool:
+        return key in self.questions or key in self.store.known
+
     def accepts(self, _message: Any, _key: str) -> bool:
         return True
 
@@ -117,7 +125,7 @@ class Inbox:
         key = key_of(message)
         book = books[message.channel]
         book.take(message.chat_id, message.metadata)
-        is_repeat = key in self.questions or key in self.store.known
+        is_repeat = self.knows(key)
         if is_repeat or not self.accepts(message, key):
             book.close(message.chat_id, "repeat" if is_repeat else "limit")
             return

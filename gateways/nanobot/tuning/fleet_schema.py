@@ -6,6 +6,7 @@ spelling of each key, numbers and booleans as texts, and the settings of channel
 
 import json
 import sys
+from contextlib import suppress
 from typing import Any
 
 from fleet_patch import find
@@ -28,7 +29,7 @@ FURTHER_KEYS: dict[str, list[str]] = {
     "FeishuConfig": ["instances"],
     "MatrixConfig": ["proxy"],
     "ProviderConfig": ["proxy"],
-    "SlackConfig": ["proxy"],
+    "SlackConfig": ["proxy", "signingSecret", "apiRoot", "port"],
     "TelegramConfig": ["apiRoot", "proxy"],
     "ToolsConfig": ["myEnabled", "mySet"],
     "WebToolsConfig": ["proxy"],
@@ -101,6 +102,9 @@ def main() -> None:
     config()
     schema: Schema = schema_of(config)
     models: Schema = schema["$defs"]
+    # nanobot 0.3 takes no further channels.
+    with suppress(AttributeError, ImportError):
+        find("fleet_channels:apply")()
     for name, plugin in find("nanobot.channels.registry:discover_plugins")().items():
         models["ChannelsConfig"]["properties"][name] = channel_schema(plugin)
     models["ChannelsConfig"]["x-ignores-other-keys"] = True

@@ -7,6 +7,10 @@ from fleet_rules import RULES
 
 # The module `fleet_NAME` of each of these channels has the functions `watch` and `guard`.
 WATCHED: tuple[str, ...] = ("telegram", "matrix", "email")
+WEB: str = "web"
+CLOUD: str = "whatsapp_cloud"
+# The channels that the tuning adds, each with its class in the module `fleet_NAME`.
+ADDED: dict[str, str] = {WEB: "WebChannel", CLOUD: "CloudChannel"}
 
 
 class Contact(NamedTuple):
@@ -34,6 +38,12 @@ class Service:
     """A service whose library acknowledges messages by itself, before the inbox has them."""
 
     has_promise: bool = False
+    # True if the service may still refuse an answer that it has accepted.
+    confirms_later: bool = False
+
+    def name_of(self, error: Exception) -> str:
+        """The words of an error may contain a token."""
+        return type(error).__name__
 
     def is_final(self, error: Exception) -> bool:
         """Returns whether the same send would fail again."""

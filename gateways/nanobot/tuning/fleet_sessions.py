@@ -60,7 +60,8 @@ class Session(NamedTuple):
 
 
 def guest_id(channel: str, sender: object) -> str:
-    plus = "+" if channel == "whatsapp" else ""
+    has_number = channel == "whatsapp_cloud" and person_of(channel, sender).isdecimal()
+    plus = "+" if channel == "whatsapp" or has_number else ""
     return f"{CHANNEL_NAMES.get(channel, channel)}:{plus}{person_of(channel, sender)}"
 
 
@@ -124,6 +125,10 @@ def read_waits() -> dict[str, Json]:
     with suppress(FileNotFoundError, ValueError, TypeError):
         return dict(json.loads(WAITS.read_text())) if "call_person" in BOT.tools else {}
     return {}
+
+
+def web_chat_path(key: str) -> Path:
+    return DATA / "inbox/web" / asides_path(key).name
 
 
 def asides_path(key: str) -> Path:

@@ -11,6 +11,9 @@
 | `controls.json` | blocked guests, and sessions that a person has taken over |
 | `waits.json` | the sessions whose guests wait for a person |
 | `asides/HASH.json` | texts of one chat that its session lacks |
+| `web/HASH.json` | the chat that a visitor of the web chat sees |
+| `slack/HASH` | exists for each signing secret that has matched a webhook |
+| `discord.json` | the last message of each known chat |
 | `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import fleet_desk
 from fleet_bot import BOT
-from fleet_controls import look, sender_of
+from fleet_controls import first_key_of, look, sender_of
 from fleet_inbox import AGENT, OWN_CHANNEL, inbox
 from fleet_node import ask_node
 from fleet_patch import Function, find, replaces
@@ -24,7 +24,8 @@ async def who_asks() -> Json:
     session = request.session_key
     stamp = {"conversation": session, "guest": "", "message": request.turn_id or uuid.uuid4().hex}
     if keys := inbox().in_turn(session):
-        return stamp | {"guest": sender_of(inbox().questions[keys[0]].message), "message": keys[0]}
+        message = inbox().questions[keys[0]].message
+        return stamp | {"guest": sender_of(message), "message": first_key_of(message)}
     if session.partition(":")[0] in (OWN_CHANNEL, *JOBS):
         return stamp
     return stamp | {"guest": await look(Sessions.guest_of, session)}

@@ -12,7 +12,7 @@ from typing import Any
 
 from fleet_bot import BOT, VARIABLE
 from fleet_patch import find
-from fleet_service import WATCHED
+from fleet_service import ADDED, WATCHED
 
 # Nodes do not list these parts, and every node needs them.
 ALWAYS: list[str] = ["images", "accounts", "persons", "models", "catalog"]
@@ -68,6 +68,8 @@ def describe(installation: Path) -> None:
             fitting.append(part)
         except (AttributeError, ImportError) as error:
             print(f"warning: the part {part} of the tuning does not fit: {error}", file=sys.stderr)
+    for name in ADDED if "guests" in fitting else ():
+        (installation / "channels" / name).mkdir(parents=True, exist_ok=True)
     FITTING.write_text("\n".join(fitting) + "\n")
 
 

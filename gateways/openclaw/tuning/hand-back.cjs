@@ -29,7 +29,7 @@ const PAUSE_MS = 3000;
 // The turn outlasts the request that has caused it.
 const outsideRequest = AsyncLocalStorage.snapshot();
 
-/** @type {() => Records<Duty>} */
+/** @type {() => ReturnType<typeof Records.of>} */
 const duties = () => Records.of("hand-backs");
 
 /** @type {(key: string) => string | undefined} Returns nothing while a message is open. */

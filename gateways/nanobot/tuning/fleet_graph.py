@@ -1,0 +1,89 @@
+"""Calls Meta's Graph API for one phone number of WhatsApp."""
+
+import asyncio
+import mimetypes
+from pathlib import Path
+from typing import Any
+
+from fleet_listener import signature
+from fleet_patch import find
+from fleet_service import is_final_status
+from fleet_sessions import Json
+
+ROOT: str = "https://graph.facebook.com"
+VERSION: str = "v25.0"
+TIMEOUT_S: float = 20
+FILE_BYTES_MAX: int = 20 << 20
+# Meta sends most of these codes with the status 400. The same call can succeed later.
+LOGIN_CODES: set[int] = {0, 3, 10, 190, *range(200, 300), 131005}
+PASSING_CODES: set[int] = {1, 2, 4, 80007, 130429, 131000, 131016, 131056, 131057, 133004}
+
+
+class GraphError(Exception):
+    """Has only numbers, because Meta's words can quote a token or a guest."""
+
+    def __init__(self, status: int, code: object) -> None:
+        super().__init__(f"Meta's error {code}, HTTP {status}")
+        self.is_about_login: bool = status == 401 or code in LOGIN_CODES
+        self.is_final: bool = is_final_status(status) and code not in LOGIN_CODES | PASSING_CODES
+
+
+def envelope(person: str, kind: str, content: Json) -> Json:
+    """A guest who hides the number has an id such as `US.1349`."""
+    address = {"to" if person.isdecimal() else "recipient": person}
+    fixed = {"messaging_product": "whatsapp", "recipient_type": "individual"}
+    return {**fixed, **address, "type": kind, kind: content}
+
+
+def template_of(wish: Json) -> Json:
+    values = [{"type": "text", "text": it} for it in wish["values"]]
+    body = {"components": [{"type": "body", "parameters": values}]} if values else {}
+    return {"name": wish["name"], "language": {"code": wish["language"]}, **body}
+
+
+class Graph:
+    def __init__(self, config: Any) -> None:
+        token = config.token.strip()
+        self.account: str = config.account
+        # With this proof, a wrong secret fails at once, and not only at the first webhook.
+        self.proof: Json = {"appsecret_proof": signature(config.app_secret, token.encode())}
+        self.client: Any = find("httpx:AsyncClient")(
+            base_url=f"{config.api_root.rstrip('/') or ROOT}/{VERSION}",
+            headers={"Authorization": f"Bearer {token}"},
+            timeout=TIMEOUT_S,
+        )
+
+    async def call(self, method: str, path: str, **named: Any) -> Json:
+        response = await self.client.request(method, path, params=self.proof, **named)
+        try:
+            reply = dict(response.json())
+        except ValueError:
+            raise GraphError(response.status_code, None) from None
+        if not response.is_success:
+            raise GraphError(response.status_code, reply.get("error", {}).get("code"))
+        return reply
+
+    async def send(self, message: Json) -> str:
+        reply = await self.call("POST", f"{self.account}/messages", json=message)
+        return str(reply["messages"][0]["id"])
+
+    async def upload(self, path: Path) -> tuple[str, Json]:
+        """Returns the kind and the content of a message with a file."""
+        media_type = mimetypes.guess_type(path)[0] or "text/plain"
+        files = {"file": (path.name, await asyncio.to_thread(path.read_bytes), media_type)}
+        fields = {"messaging_product": "whatsapp", "type": media_type}
+        reply = await self.call("POST", f"{self.account}/media", data=fields, files=files)
+        if media_type in ("image/jpeg", "image/png"):
+            return "image", {"id": reply["id"]}
+        return "document", {"id": reply["id"], "filename": path.name}
+
+    async def download(self, media: str) -> bytes:
+        data = bytearray()
+        async with self.client.stream("GET", (await self.call("GET", media))["url"]) as response:
+            if not response.is_success:
+                raise GraphError(response.status_code, None)
+            async for part in response.aiter_bytes():
+                data += part
+                if len(data) > FILE_BYTES_MAX:
+                    raise GraphError(413, None)
+        return bytes(data)

@@ -1,0 +1,99 @@
+"""Lets Slack's channel take webhooks, which wait while the bot is away. A socket's events do not."""
+
+import asyncio
+import json
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from fleet_inbox import inbox
+from fleet_listener import is_same, listen, signature, web
+from fleet_patch import Function, find, replaces, require_attributes
+from fleet_service import Contact, contacts, services
+from fleet_sessions import DATA
+from fleet_store import fingerprint, warn
+
+CHANNEL: str = "nanobot.channels.slack.runtime:SlackChannel"
+ROOT: str = "https://slack.com"
+CHECK_PAUSE_S: float = 60
+FAILED_CHECK_PAUSE_S: float = 5
+LOGIN_ERRORS: set[str] = {"invalid_auth", "account_inactive", "token_revoked", "token_expired"}
+WRONG_SECRET: str = "a webhook has a wrong signature: compare app_secret with the signing secret"
+
+
+class Webhooks:
+    """Stands in for the socket of nanobot's channel."""
+
+    def __init__(self, channel: Any, config: dict[str, Any]) -> None:
+        self.channel: Any = channel
+        self.config: dict[str, Any] = config
+        # Exists once this secret has matched a signature. No call to Slack can try the secret.
+        self.proof: Path = DATA / "inbox/slack" / fingerprint(config["signingSecret"])
+        self.has_mismatch: bool = False
+
+    def judge_secret(self) -> Contact:
+        """Strangers send wrong signatures, too, and must not take a working channel down."""
+        is_wrong = self.has_mismatch and not self.proof.exists()
+        return Contact(WRONG_SECRET, True) if is_wrong else Contact()
+
+    async def send_socket_mode_response(self, _response: object) -> None:
+        """The channel acknowledges too early. The status of the webhook does so in its place."""
+
+    async def serve(self, request: Any) -> Any:
+        body = await request.read()
+        # A webhook may have waited in the cluster, so the inbox drops repeats of any age.
+        signed = f"v0:{request.headers.get('x-slack-request-timestamp')}:".encode(errors="replace")
+        expected = f"v0={signature(self.config['signingSecret'], signed + body)}"
+        if not is_same(request.headers.get("x-slack-signature", ""), expected):
+            if "x-slack-signature" in request.headers and not self.has_mismatch:
+                warn(f"slack: {WRONG_SECRET}")
+                self.has_mismatch = True
+                contacts["slack"] = await self.check_login()
+            return web.Response(status=401)
+        if not self.proof.exists():
+            inbox().store.write(self.proof, None)
+        # Without its own id, the bot would answer itself.
+        if not self.channel._bot_user_id:
+            return web.Response(status=503)
+        payload = json.loads(body)
+        event = payload.get("event", {})
+        # Not every event states its kind of chat.
+        if str(event.get("channel")).startswith("D"):
+            event.setdefault("channel_type", "im")
+        if not inbox().knows(fingerprint("slack", event.get("channel"), event.get("ts"))):
+            passed = SimpleNamespace(type="events_api", envelope_id="", payload=payload)
+            await self.channel._on_socket_request(self, passed)
+        await inbox().store.copied()
+        return web.Response(text=payload.get("challenge", ""))
+
+    async def check_login(self) -> Contact:
+        try:
+            self.channel._bot_user_id = (await self.channel._web_client.auth_test())["user_id"]
+        except Exception as error:  # noqa: BLE001
+            reply = getattr(getattr(error, "response", None), "data", None)
+            name = str(reply.get("error")) if isinstance(reply, dict) else type(error).__name__
+            return Contact(f"auth.test failed: {name}", name in LOGIN_ERRORS)
+        return self.judge_secret()
+
+    async def run(self) -> None:
+        channel = self.channel
+        url = f"{self.config.get('apiRoot', '').rstrip('/') or ROOT}/api/"
+        make = find("slack_sdk.web.async_client:AsyncWebClient")
+        channel._web_client = make(channel.config.bot_token, url, proxy=channel._proxy)
+        channel._running = services["slack"].has_promise = True
+        while channel.is_running:
+            contact = await self.check_login()
+            await listen(self.config["port"], "/slack", self.serve)
+            contacts["slack"] = contact
+            await asyncio.sleep(FAILED_CHECK_PAUSE_S if contact.error else CHECK_PAUSE_S)
+
+
+def take_webhooks() -> None:
+    require_attributes(CHANNEL, "_web_client", "_bot_user_id", "_proxy")
+    find(f"{CHANNEL}._on_socket_request")
+
+    @replaces(CHANNEL, "__init__")
+    def make(original: Function, channel: Any, config: Any, bus: Any) -> None:
+        original(channel, config, bus)
+        if isinstance(config, dict) and config.get("signingSecret"):
+            channel.start = Webhooks(channel, config).run

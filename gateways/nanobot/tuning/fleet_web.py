@@ -1,0 +1,150 @@
+"""The channel `web`, which keeps each visitor's chat in HOME. `crates/page/src/chat` calls it."""
+
+import asyncio
+import json
+import uuid
+from collections import deque
+from contextlib import suppress
+from typing import Any
+
+import fleet_share
+from fleet_admission import counts, today, why_refused
+from fleet_books import books
+from fleet_controls import controls
+from fleet_inbox import OWN_CHANNEL, inbox
+from fleet_listener import listen, web
+from fleet_outbox import answer_name, is_text
+from fleet_patch import find
+from fleet_service import WEB, Contact, Refused, contacts, services
+from fleet_sessions import Json, web_chat_path
+from fleet_store import fingerprint
+
+MESSAGES_MAX: int = 200
+CHAT_BYTES_MAX: int = 500_000
+TEXT_CHARACTERS_MAX: int = 40_000
+CHANGES_MAX: int = 200
+NEWS_WAIT_S: float = 3
+# A guest may use a fifth of a budget, so all visitors together get half.
+SHARES_OF_GUESTS: float = 2.5
+# The node would take a copy of HOME before it passes a 2xx on. It reads only the body.
+STATUS_WITHOUT_COPY: int = 409
+
+Base: Any = find("nanobot.config.schema:Base")
+BaseChannel: Any = find("nanobot.channels.base:BaseChannel")
+
+
+class WebConfig(Base):  # type: ignore[misc]
+    port: int = 0
+    origins: tuple[str, ...] = ()
+    allow_from: tuple[str, ...] = ()
+
+
+def read_chat(visitor: str) -> list[Json]:
+    path = web_chat_path(f"{WEB}:{visitor}")
+    with inbox().store.dropping_if_damaged(path):
+        return list(json.loads(path.read_text()))
+    return []
+
+
+def is_share_spent() -> bool:
+    """Anonymous visitors must not silence the bot on its other channels."""
+    if counts().day != today() or inbox().manager.channels.keys() <= {WEB, OWN_CHANNEL}:
+        return False
+    used: dict[str, int] = counts().tokens.get(WEB, {})
+    return fleet_share.is_spent({kind: int(it / SHARES_OF_GUESTS) for kind, it in used.items()})
+
+
+class WebChannel(BaseChannel):  # type: ignore[misc]
+    name: str = WEB
+
+    def __init__(self, config: Json, bus: Any, **named: Any) -> None:
+        super().__init__(WebConfig.model_validate(config), bus, **named)
+        services[WEB].has_promise = True
+        self.run: str = uuid.uuid4().hex
+        self.count: int = 0
+        self.visitors: deque[str] = deque(maxlen=CHANGES_MAX)
+        self.changed: asyncio.Event = asyncio.Event()
+        self._running: bool = True
+
+    async def start(self) -> None:
+        await listen(self.config.port, "/chat", self.serve)
+        contacts[WEB] = Contact()
+
+    async def stop(self) -> None:
+        """Keeps running, because an answer needs only HOME."""
+
+    def position(self) -> str:
+        return f"{self.run} {self.count}"
+
+    async def append(self, visitor: str, message: Json) -> None:
+        # With this lock, no write brings an erased chat back.
+        async with controls().lock:
+            await inbox().store.written()
+            chat = read_chat(visitor)
+            if not chat and not message["own"]:
+                raise Refused
+            if all(it["id"] != message["id"] for it in chat):
+                chat.append(message)
+            while len(chat) > MESSAGES_MAX or len(json.dumps(chat)) > CHAT_BYTES_MAX:
+                del chat[0]
+            inbox().store.write(web_chat_path(f"{WEB}:{visitor}"), chat)
+        await inbox().store.written()
+        self.count += 1
+        self.visitors.append(visitor)
+        self.changed.set()
+        self.changed.clear()
+
+    async def send(self, message: Any) -> None:
+        if is_text(message) and (text := message.content[:TEXT_CHARACTERS_MAX]):
+            name = answer_name.get() or uuid.uuid4().hex
+            await self.append(message.chat_id, {"id": name, "text": text, "own": False})
+
+    def why_closed(self, visitor: str) -> str:
+        needs_model = f"{WEB}:{visitor}" not in controls().taken_over
+        return why_refused(self, visitor) or ("limit" if needs_model and is_share_spent() else "")
+
+    async def write(self, request: Json) -> Json:
+        visitor = request["visitor"]
+        chat = read_chat(visitor)
+        if not chat and "is_admitted" not in request:
+            return {"is_unknown": True}
+        about = {"message_id": request["id"]}
+        message = next((it for it in chat if it["id"] == request["id"]), None)
+        if not message:
+            if reason := self.why_closed(visitor) if chat or request["is_admitted"] else "limit":
+                books[WEB].take(visitor, about)
+                books[WEB].close(visitor, reason)
+                return {"is_stored": False}
+            message = {"id": request["id"], "text": request["text"], "own": True}
+            await self.append(visitor, message)
+        # A repeat goes to the inbox, too, because a crash may have come between the two writes.
+        await self._handle_message(
+            sender_id=visitor, chat_id=visitor, content=message["text"], metadata=about
+        )
+        await inbox().store.copied()
+        return {"is_stored": True}
+
+    async def read(self, request: Json) -> Json:
+        chat = read_chat(request["visitor"])
+        version = fingerprint([it["id"] for it in chat])
+        if chat and version == request["version"]:
+            return {"unchanged_at": self.position()}
+        return {"version": version, "messages": chat}
+
+    async def news(self, request: Json) -> Json:
+        if request["position"] == self.position():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(NEWS_WAIT_S):
+                    await self.changed.wait()
+        return {"run": self.run, "count": self.count, "visitors": list(self.visitors)}
+
+    async def about(self, _request: Json) -> Json:
+        return {"origins": self.config.origins}
+
+    async def serve(self, request: Any) -> Any:
+        # Nodes remove this header from webhooks, whose senders could name any visitor.
+        if "x-forwarded-by" not in request.headers:
+            return web.Response(status=404)
+        body = await request.json()
+        operations = {it.__name__: it for it in (self.write, self.read, self.news, self.about)}
+        return web.json_response(await operations[body["op"]](body), status=STATUS_WITHOUT_COPY)
