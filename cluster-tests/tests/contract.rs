@@ -7,6 +7,20 @@ script_tests! {
         "cluster-tests/gateways/contract nanobot --quick --on telegram",
     openclaw_serves_its_guests:
         "cluster-tests/gateways/contract openclaw --quick persona edit phone",
+    nanobot_takes_webhooks:
+        "cluster-tests/gateways/contract nanobot --quick --on whatsapp_cloud webhooks: kinds:",
+    nanobot_serves_visitors:
+        "cluster-tests/gateways/contract nanobot --quick --on web webhooks:",
+    slow_nanobot_keeps_it_on_the_cloud_api:
+        "cluster-tests/gateways/contract nanobot --on whatsapp_cloud --without patience:",
+    slow_nanobot_keeps_it_on_the_web:
+        "cluster-tests/gateways/contract nanobot --on web",
+    slow_nanobot_keeps_it_on_slack:
+        "cluster-tests/gateways/contract nanobot --quick --on slack",
+    slow_nanobot_answers_on_the_cloud_api_of_crabline:
+        "cluster-tests/gateways/contract nanobot --crabline --on whatsapp_cloud",
+    slow_nanobot_catches_up_on_the_slack_of_crabline:
+        "cluster-tests/gateways/contract nanobot --crabline --on slack",
     slow_nanobot_keeps_it:
         "cluster-tests/gateways/contract nanobot --without patience:",
     slow_openclaw_delivers:

@@ -97,6 +97,7 @@ mod upgrade;
 mod versions;
 mod voters;
 mod waits;
+mod web_channels;
 mod webhooks;
 
 use std::fs;

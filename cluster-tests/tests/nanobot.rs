@@ -179,6 +179,11 @@ fn a_bot_checks_the_senders_of_each_channel() -> Result<()> {
 }
 
 #[test]
+fn discord_catches_up_and_requests_to_meta_match_another_client() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_judges.py").map(drop)
+}
+
+#[test]
 fn a_table_lists_each_replaced_function() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_patches.py").map(drop)
 }

@@ -28,7 +28,7 @@ xtask() { CARGO_MANIFEST_DIR=$root/crates/xtask "$CARGO_TARGET_DIR/debug/xtask" 
 install_tools() {
   local tool
   for tool in page-tools domain-tools api-clients; do "cluster-tests/tools/install-$tool"; done
-  for tool in libraries ai-sdk mcp-sdk; do cluster-tests/tools/install-model-tool $tool; done
+  for tool in libraries ai-sdk mcp-sdk judges; do cluster-tests/tools/install-model-tool $tool; done
   [ "${1:-}" != --quick ] || return 0
   install_openclaw "$openclaw_of_tests"
   "$openclaw_of_tests/tuning/build-cache"

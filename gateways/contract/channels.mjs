@@ -138,6 +138,7 @@ export class Crabline extends EventEmitter {
 }
 
 export class WhatsApp extends EventEmitter {
+  prefix = "+";
   keys = { me: [`+${OWNER}`] };
   unacknowledged = 0;
   credentials = "";

@@ -55,6 +55,9 @@ export function directModel({ name, model, localUrl }) {
 /** @type {(stage: Stage, launch: import("./stage.mjs").Launch) => Promise<void>} */
 export async function complete(stage, launch) {
   launch.config.gateway.port = stage.variables.second_port;
+  for (const [name, { address }] of Object.entries(stage.channels)) {
+    if (address) launch.config.channels[name].port = stage.variables.webhook_port;
+  }
   launch.env.SSL_CERT_FILE = stage.internet.certificate;
   const { whatsapp } = stage.channels;
   if (whatsapp || stage.agent.direct) {
@@ -100,6 +103,6 @@ export async function chat(stage, content, photo) {
 /** @type {(stage: Stage, number: number) => Promise<(() => Promise<unknown>) | undefined>} */
 export async function findStranger(stage, number) {
   const { waiting } = (await exchange(stage, { type: "list_persons" }, "persons")).at(-1);
-  const found = waiting.find((it) => it.sender_id === String(number));
+  const found = waiting.find((it) => it.sender_id.endsWith(number));
   return found && (() => exchange(stage, { type: "admit_person", id: found.code }, "admitted"));
 }

@@ -9,6 +9,7 @@ import { Scene, choose } from "./scene.mjs";
 import { ROOT, fill } from "./settings.mjs";
 import { Stage } from "./stage.mjs";
 import { STEPS } from "./steps.mjs";
+import { Cloud, Slack, Web, useCrabline } from "./webhooks.mjs";
 
 /** @typedef {import("./settings.mjs").Table} Table */
 
@@ -41,7 +42,9 @@ function readScenes() {
 }
 
 /** @type {(scene: Table, channel: string) => boolean} */
-function isWanted({ title, only = [], agent, slow, promise, plain }, channel) {
+function isWanted({ title, only = [], channels, agent, slow, promise, plain, steps }, channel) {
+  if (channels?.includes(channel) === false) return false;
+  if (stage.channels[channel].lacks?.some((it) => JSON.stringify(steps).includes(`"${it}"`))) return false;
   if (!only.every((it) => it === name || it === channel)) return false;
   if (agent?.bot !== null && !hasGuests) return false;
   if (options.accept) return Boolean(promise) && !losses.has(`${channel}-channel`);
@@ -56,6 +59,13 @@ async function openChannels() {
   stage.channels.telegram = options.crabline
     ? await new Crabline().open(process.env.FLEET_CRABLINE, stage.host.work)
     : await new Telegram().open();
+  const Caller = { whatsapp_cloud: Cloud, slack: Slack, web: Web }[options.on];
+  if (Caller) {
+    const channel = await new Caller(() => `http://127.0.0.1:${stage.variables.webhook_port}`).open();
+    if (options.crabline) await useCrabline(channel, process.env.FLEET_CRABLINE, stage.host.work);
+    stage.channels[options.on] = channel;
+    return;
+  }
   const library = gateway.whatsappLibrary(installation);
   if (!library || options.crabline || options.on === "telegram") return;
   try {

@@ -12,7 +12,7 @@ import { fill, isTable, mapValues, merge } from "./settings.mjs";
  * @typedef {Record<string, (scene: Scene, value: any) => unknown>} Steps
  */
 
-const VARIANTS = ["nanobot", "openclaw", "telegram", "whatsapp"];
+const VARIANTS = ["nanobot", "openclaw", "telegram", "whatsapp", "whatsapp_cloud", "web", "slack"];
 const LIMIT_MS = Number(process.env.FLEET_STEP_S ?? 120) * 1000;
 const APOLOGY = "Sorry, please call the counter.";
 /** The bot that `setup` writes for the audience `everyone`. */
@@ -98,7 +98,7 @@ export class Scene {
   /** @type {(name: string) => void} A new name is a person who has never written. */
   turnTo(name) {
     const number = name === "owner" ? OWNER : (lastNumber += 1);
-    const id = `${this.channelName}:${this.channelName === "whatsapp" ? "+" : ""}${number}`;
+    const id = `${this.channelName}:${this.channel.prefix ?? ""}${number}`;
     this.guest = this.guests[name] ??= { number, name, id, traits: {} };
   }
 

@@ -78,6 +78,7 @@ export class Stage {
       token: randomUUID(),
       port: await freePort(),
       second_port: await freePort(),
+      webhook_port: await freePort(),
       entry_url: await host.url,
       entry_key: "fk.shop.bot",
       secrets: `${host.work}/secrets.json`,

@@ -95,6 +95,7 @@ const OF_GUESTS = {
 /** @type {Steps} How the model behaves, and what it gets. */
 const OF_MODEL = {
   model: ({ stage }, behaviour) => (stage.model.behaviour = behaviour),
+  long_answer: ({ stage }, words) => (stage.model.behaviour = { text: words.map((it) => `${it} `.repeat(800)).join("\n") }),
   turns: (scene, counts) =>
     scene.await("turns", () => mapValues(counts, (_, text) => turnsWith(scene, text)), counts),
   request: (scene, expected) => expect(lastRequest(scene), expected),
@@ -122,6 +123,13 @@ const OF_FAULTS = {
   refuse({ channel: { bot } }, { method = "~", text = "~", status, times = Infinity }) {
     bot.refuses = (called, sent) =>
       fits([called, sent.text], [method, text]) && (times -= 1) >= 0 ? status : undefined;
+  },
+  failures: ({ channel }, codes) => (channel.failures = codes),
+  repeat: ({ channel }) => channel.repeat(),
+  /** Calls the port for webhooks without a signature. */
+  async unsigned({ channel }, { path, body, headers, gets }) {
+    const response = await fetch(channel.address() + path, body && { method: "POST", body, headers });
+    expect(`${response.status} ${await response.text()}`, gets);
   },
   oldest_client: ({ channel }, revision) => (channel.service.revisionMin = revision),
   hold({ stage, held }, what) {

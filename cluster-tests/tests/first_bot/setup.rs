@@ -113,6 +113,35 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
 }
 
 #[test]
+fn without_a_token_the_first_bot_gets_a_web_chat() {
+    let mut machines = Machines::new(Cluster::hosts(1).timers("change_trial_ms = 500"));
+    machines.install(1);
+    let options = format!(
+        "--provider {STAND_INS}/v1 --model gpt-6.1-terra --persona 'You are Max, the cook.'"
+    );
+    let mut terminal = machines.run(1, &format!("{SETUP} {options}"));
+    machines.start_daemon(1, &mut terminal);
+    terminal.answer("API key", KEY);
+    terminal.answer("Telegram", "");
+    terminal.answer("Web chat", "yes");
+    terminal.ends(0, "fleet-cluster agent web-chat my/bot");
+    let link = "http://127.0.0.1:7490/chat/my/bot";
+    let mut server = machines.run(1, "fleet-cluster agent web-chat my/bot");
+    server.expect(link);
+    let secret = "0".repeat(32);
+    let post = |body: &str| {
+        machines
+            .cluster
+            .shell(1, &format!("curl -s --noproxy '*' --oauth2-bearer {secret} -d '{body}' {link}"))
+            .out
+    };
+    assert_eq!(post(&format!(r#"{{"id": "{secret}", "text": "Hello"}}"#)), "{}");
+    until(60, "the answer", || {
+        post(r#"{"version": "", "wait_s": 1}"#).contains("I am Max").then_some(())
+    });
+}
+
+#[test]
 fn slow_a_real_model_answers_through_a_local_server() {
     let server = format!("{}/bin/llama-server", installed("llama.cpp"));
     let model = format!("{}/model.gguf", installed("smollm2"));

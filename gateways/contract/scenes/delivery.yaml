@@ -1,8 +1,8 @@
 # Every agent with channels keeps these promises, also without the key `bot`.
 all:
-  agent: {bot: null, config: {by: {nanobot: {agents: {defaults: {maxToolIterations: 3}}}}}}
+  agent: {bot: {by: {telegram: null, whatsapp: null}}, config: {by: {nanobot: {agents: {defaults: {maxToolIterations: 3}}}}}}
   # nanobot's library for WhatsApp acknowledges by itself, so that channel has no promise.
-  only: {by: {nanobot: [telegram], openclaw: []}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
 
 the node gets an answer:
   only: [telegram]

@@ -81,6 +81,7 @@ a turn without an end is the apology:
     - {model: {calls: {name: read_skill, arguments: {path: .}}, never_ends: true}, say: hi, read: "{apology}"}
 
 a guest has a share of the budget:
+  channels: [telegram, whatsapp, whatsapp_cloud, slack]
   steps:
     - {tiny_share: true, say: Q1, read: A1, settle: true}
     - {say: Q2, read: "{apology}"}
@@ -90,7 +91,7 @@ a guest has a share of the budget:
 refusals in many chats are a problem:
   steps:
     - {if: whatsapp, trouble: "463"}
-    - each: {of: 3, steps: [{guest: "guest {it}"}, {if: telegram, block_bot: true}, {say: hi}]}
+    - each: {of: 3, steps: [{guest: "guest {it}"}, {by: {whatsapp: {}, telegram: &blocks {block_bot: true}, whatsapp_cloud: *blocks, slack: *blocks}}, {say: hi}]}
     - report: {refused: 3, refused_chats: 3}
     - {trouble: null, guest: Bo, say: Q1, read: A1, report: {refused_chats: 0}}
 
@@ -111,7 +112,7 @@ a queued turn is checked, too:
           - {release: model, read: ["{shown}", "{shown}"], settle: true}
 
 the daily limit outlasts a restart, and spares the owner:
-  only: {by: {nanobot: [telegram], openclaw: []}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   slow: {by: {openclaw: true}}
   steps:
     - {hold: model, model: {text: Hello}, say: Q1, turns: {Q1: 1}}

@@ -20,6 +20,13 @@ words in any form reach the model:
                     {id: "1", question: Lunch, options: [{persistent_id: a, text: Soup, voter_count: 0}], total_voter_count: 0,
                      is_closed: false, is_anonymous: true, type: regular, allows_multiple_answers: false, allows_revoting: false,
                      members_only: false}
+            whatsapp_cloud:
+              - {words: Bo.*15550159, content: {contacts: [{name: {formatted_name: Bo}, phones: [{phone: "+15550159"}]}]}}
+              - {words: "48.1.*11.5", content: {location: *place}}
+              - {words: Terrace, content: {interactive: {type: button_reply, button_reply: {id: a, title: Terrace}}}}
+              - {words: Confirm, content: {button: {payload: a, text: Confirm}}}
+              - {words: cake.*2, content: {order: {product_items: [{product_retailer_id: cake, quantity: 2}]}}}
+              - {words: unsupported.*cannot, content: {unsupported: {type: poll_creation}}}
             whatsapp:
               - {words: Bo.*15550159, content: {contactMessage: {displayName: Bo, vcard: "BEGIN:VCARD\nTEL:+15550159\nEND:VCARD"}}}
               - {words: "48.1.*Old Mill", content: {locationMessage: {degreesLatitude: 48.1, degreesLongitude: 11.5, name: Old Mill}}}
@@ -67,7 +74,7 @@ a real Whisper hears a spoken sentence:
     - {file: {kind: voice, text: I would like a table for two people.}, read: Good day!, asked: table for (two|2)}
 
 a guest without a phone number is answered, blocked and erased:
-  only: [whatsapp]
+  channels: [whatsapp, whatsapp_cloud]
   steps:
     - {traits: {hidesNumber: true}, say: Q1 rhubarbpie, read: A1, settle: true}
     - {trouble: "429", say: Q2, report: {cause: send, detail: ~.}}
@@ -76,8 +83,9 @@ a guest without a phone number is answered, blocked and erased:
     - {owner: {op: erase, guest: "{hidden}", gets: {erased: 1}}, home_lacks: [rhubarbpie]}
 
 a message that needs no answer is counted with its reason:
+  channels: [telegram, whatsapp, whatsapp_cloud]
   steps:
-    - send: {by: {telegram: {write_access_allowed: {from_request: true}}, whatsapp: {reactionMessage: {text: 👍, key: {id: A}}}}}
+    - send: {by: {telegram: {write_access_allowed: {from_request: true}}, whatsapp: {reactionMessage: {text: 👍, key: {id: A}}}, whatsapp_cloud: {reaction: {emoji: 👍}}}}
     - report: {received: 1, left: {notice: 1}}
     - {traits: {group: -7}, say: Q1, report: {left: {group: 1}}}
     - if: telegram

@@ -36,7 +36,7 @@ a chat through the node is erased with its photo:
     - {keep: [caller, conversations, 0, guest], owner: {op: erase, guest: "{caller}"}, home_lacks: [xylophone, PHOTO]}
 
 a takeover and a block outlast the loss of the node:
-  only: {by: {nanobot: [telegram], openclaw: []}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   slow: {by: {openclaw: true}}
   steps:
     - {hold: model, say: Q1, turns: {Q1: 1}}

@@ -18,7 +18,7 @@ a model thinks for seven minutes:
     - {say: Q2, pause_s: 420, release: model, read: [A1, A2], turns: {"": 2}}
 
 the service is away for five minutes:
-  only: {by: {nanobot: [telegram], openclaw: []}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   steps:
     - {hold: model, say: Q1, turns: {Q1: 1}, trouble: away, release: model, pause_s: 300}
     - {report: {cause: send, stalled_ms: ">200000"}, trouble: null, read: A1, turns: {Q1: 1}}

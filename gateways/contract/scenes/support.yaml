@@ -41,6 +41,15 @@ a guest fetches a person, and the bot answers what the person leaves open:
     - {model: *calls, say: Q5, read: A5, owner_reads: ~waits, settle: true}
     - {owner: {op: erase}, home_lacks: [zeppelin], report: {waiting_guests: 0}}
 
+a takeover during a call does not book twice:
+  only: [telegram]
+  steps:
+    - {model: *books, hold: shop, say: Q1, shop: {bookings: 1}, owner: {op: take_over}}
+    - {if: nanobot, owner_reads: ~waits}
+    - {release: shop, owner: {op: hand_back}, read: Booked, settle: true, shop: {calls: {length: 2}, bookings: 1}}
+    - {owner: {op: take_over}, say: Q2, owner_reads: ~waits}
+    - {owner: {op: hand_back}, read: Booked, shop: {bookings: 2}}
+
 a bot speaks first, and remembers it:
   steps:
     - {say: Q1, read: A1, settle: true, owner: &say {op: say, text: Your table is free, request_id: "1"}}
@@ -76,7 +85,7 @@ an owner reads what the guest saw:
     - {owner: {op: erase}, home_lacks: [marzipan]}
 
 a booking, a wait and a hand-back outlast the loss of the node:
-  only: {by: {nanobot: [telegram], openclaw: []}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   tolerates_repeats: true
   steps:
     - {model: *calls, say: Q1, read: A1, owner_reads: ~waits, settle: true}

@@ -1,0 +1,264 @@
+//! A bot with a web chat, WhatsApp's Cloud API and Slack's webhooks, on three nodes.
+
+#![allow(clippy::print_stdout, reason = "the tests print their figures")]
+
+use std::{
+    fs,
+    path::PathBuf,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use cluster_tests::{
+    Cluster, SHORT_TRIAL, Said, browser::Browser, checkout, host_of, nanobots, read_checkout, until,
+};
+use serde_json::json;
+
+use crate::{
+    domain::World,
+    overview::{Running, curl},
+};
+
+const BOT: &str = "cafe/host";
+const STAND_INS: &str = "http://10.87.0.254:8086";
+const SECRETS: [&str; 6] =
+    ["provider", "meta-token", "meta-secret", "meta-verify", "slack-token", "slack-secret"];
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+struct Cafe {
+    _stand_ins: Running,
+    world: World,
+}
+
+impl Cafe {
+    fn open() -> Self {
+        let hosts = Cluster::hosts(3).timers(SHORT_TRIAL);
+        let settings = nanobots::install(&hosts).unwrap();
+        (1..=3).for_each(|host| hosts.configure(host, &settings));
+        let world = World::start(hosts.form(3, "default"), 90 * 24 * 3_600);
+        let cluster = &world.cluster;
+        let script = checkout("cluster-tests/agents/channels.mjs");
+        let _stand_ins = Running(cluster.spawn_at_switch("node", &[script.to_str().unwrap()]));
+        world.point_name_at(1);
+        assert_eq!(world.set_domain(&[]).code, 0);
+        cluster.ok(&["fleet", "create", "cafe"]);
+        for name in SECRETS.map(|it| format!("cafe/{it}")) {
+            assert_eq!(cluster.cli_with(&["secret", "set", &name], "secret-of-the-test").code, 0);
+        }
+        let cafe = Self { _stand_ins, world };
+        cafe.expect("site", "Café");
+        let other = cafe.apply("nanobot", "openclaw");
+        assert!(other.code != 0 && other.err.contains("use the runtime nanobot"), "{other:?}");
+        let wrong = cafe.apply("1001", "1002");
+        assert!(wrong.code != 0 && wrong.err.contains("Meta refuses"), "{wrong:?}");
+        let said = cafe.apply(
+            "history_tokens: 6000",
+            "history_tokens: 6000\n          guest_messages_per_day: 1000",
+        );
+        assert_eq!(said.code, 0, "{said:?}");
+        cafe
+    }
+
+    fn apply(&self, old: &str, new: &str) -> Said {
+        let manifest = read_checkout("examples/channels.yaml")
+            .replace("https://models.example.com", STAND_INS)
+            .replace("https://cafe.example.com", STAND_INS)
+            .replace("{token", &format!("{{server: {STAND_INS:?}, token"));
+        let file = self.world.cluster.shared().join("cafe.yaml");
+        fs::write(&file, manifest.replace(old, new)).unwrap();
+        self.world.cluster.cli(&["apply", file.to_str().unwrap(), "--timeout", "300"])
+    }
+
+    fn order(&self, path: &str) -> String {
+        curl(&self.world.cluster, &["--max-time", "200", &format!("{STAND_INS}/{path}")])
+    }
+
+    fn expect(&self, path: &str, text: &str) {
+        let began = Instant::now();
+        while !self.order(path).contains(text) {
+            assert!(began.elapsed().as_secs() < 180, "{path} lacks {text}: {}", self.order(path));
+            // Each look starts a program.
+            sleep(Duration::from_millis(300));
+        }
+    }
+
+    /// Returns the bot's host, and makes the command line use the others.
+    fn avoid_host(&self) -> (u32, [u32; 2]) {
+        let host = host_of(&self.world.cluster.agent(BOT));
+        let others = [host % 3 + 1, (host + 1) % 3 + 1];
+        self.world.cluster.point_at(&others);
+        (host, others)
+    }
+
+    fn await_copy(&self) {
+        let cluster = &self.world.cluster;
+        cluster.ok(&["agent", "start", BOT, "--timeout", "3m"]);
+        cluster.ok(&[
+            "node",
+            "may-stop",
+            &format!("n{}", host_of(&cluster.agent(BOT))),
+            "--wait",
+            "3m",
+        ]);
+    }
+
+    fn restart(&mut self, host: u32) {
+        self.world.cluster.mend(host);
+        self.world.cluster.start(host);
+    }
+
+    fn strangers_flood_an_absent_bot(&mut self, absence: Duration) {
+        self.await_copy();
+        let (host, others) = self.avoid_host();
+        let names = others.map(|it| format!("n{it}"));
+        for name in &names {
+            self.world.cluster.ok(&["node", "cordon", name]);
+        }
+        self.world.cluster.power_off(host);
+        for order in [&format!("nodes?use={}", others[0]), "flood", "round"] {
+            self.order(order);
+        }
+        self.expect("acknowledged", "true");
+        let shown = self.world.cluster.ok(&["agent", "get", BOT]);
+        let waiting =
+            shown.split_once(" waiting\n").and_then(|it| it.0.rsplit(' ').next()?.parse().ok());
+        // Meta's statuses and a sender's repeats can wait, too.
+        assert!(matches!(waiting, Some(2..10_u32)), "{shown}");
+        sleep(absence);
+        for name in &names {
+            self.world.cluster.ok(&["node", "uncordon", name]);
+        }
+        self.expect("verdict", "open: []");
+    }
+
+    /// Returns the share of a core that the daemons and the bot use in a minute.
+    fn load(&mut self) -> f64 {
+        let cluster = &mut self.world.cluster;
+        let agents = cluster.agent_group(host_of(&cluster.agent(BOT)), "cpu.stat");
+        let daemons =
+            [1, 2, 3].map(|it| PathBuf::from(format!("/proc/{}/stat", cluster.daemon_pid(it))));
+        let sum = |file: &PathBuf, first: usize, count: usize| -> f64 {
+            let text = fs::read_to_string(file).unwrap();
+            text.split_whitespace().skip(first).take(count).flat_map(str::parse::<f64>).sum()
+        };
+        let seconds = || {
+            sum(&agents, 1, 1) / 1e6 + daemons.iter().map(|it| sum(it, 13, 4)).sum::<f64>() / 100.0
+        };
+        let before = seconds();
+        sleep(Duration::from_secs(60));
+        (seconds() - before) / 60.0
+    }
+}
+
+/// Uses only the keyboard.
+fn ask(phone: &mut Browser, text: &str, answer: &str) {
+    let is_ready =
+        "document.readyState === 'complete' && document.activeElement.matches('textarea')";
+    until(60, "the field", || (phone.value(is_ready) == true).then_some(()));
+    phone.call("Input.insertText", &json!({"text": text}));
+    let began = Instant::now();
+    phone.press("Enter");
+    phone.wait_for(answer);
+    println!("{answer} after {:.2?}", began.elapsed());
+}
+
+fn visit(cafe: &mut Cafe) {
+    cafe.await_copy();
+    let (host, [other, _]) = cafe.avoid_host();
+    let name = format!("--host-resolver-rules=MAP bots.test 10.87.0.{other}");
+    let mut phone = Browser::start(&cafe.world.cluster, &["--ignore-certificate-errors", &name]);
+    phone.look(390, 844, "light");
+    phone.patience = 180;
+    phone.open("https://bots.test/chat/cafe/host");
+    ask(&mut phone, MARKUP, &format!("You wrote {MARKUP}"));
+    ask(&mut phone, "Q1", "A1");
+    phone.inspect("chat-light");
+    cafe.world.cluster.power_off(host);
+    ask(&mut phone, "Q2", "A2");
+    phone.open("https://bots.test/chat/cafe/host/");
+    phone.wait_for("A1");
+    phone.look(390, 844, "dark");
+    phone.inspect("chat-dark");
+
+    phone.value("localStorage.clear()");
+    phone.open("https://bots.test/chat/cafe/host");
+    ask(&mut phone, "Q3", "A3");
+    assert!(!phone.shows("A1"));
+    phone.open(&format!("{STAND_INS}/site"));
+    phone.click("Chat");
+    until(60, "the frame", || {
+        (phone.value("document.activeElement.matches('iframe')") == true).then_some(())
+    });
+    assert!(phone.shows("Chat"), "the browser reports no refusal of the frame");
+    phone.save_picture("chat-widget");
+
+    // The owner knows each visitor's id, and must not write as that visitor.
+    let forged = [
+        "-k",
+        "-H",
+        "X-Forwarded-By: chat",
+        "-d",
+        r#"{"op":"about"}"#,
+        &format!("https://10.87.0.{other}/a/{BOT}/chat"),
+    ];
+    assert_eq!(curl(&cafe.world.cluster, &forged), "404");
+    cafe.restart(host);
+}
+
+#[test]
+fn guests_get_their_answers_while_nodes_die() {
+    let mut cafe = Cafe::open();
+    cafe.order("round");
+    cafe.expect("verdict", "open: []");
+    visit(&mut cafe);
+    cafe.strangers_flood_an_absent_bot(Duration::ZERO);
+    assert!(cafe.order("newcomers").contains("200,429"));
+    until(60, "the count of refused visitors", || {
+        cafe.world.cluster.agent(BOT)["channels"].to_string().contains("limit").then_some(())
+    });
+}
+
+#[test]
+fn slow_twenty_faults_lose_no_message() {
+    let mut cafe = Cafe::open();
+    cafe.order("traffic");
+    for fault in 0..20 {
+        cafe.await_copy();
+        let (host, [other, _]) = cafe.avoid_host();
+        let cluster = &mut cafe.world.cluster;
+        match fault % 4 {
+            0 => cluster.power_off(host),
+            1 => cluster.cut(host),
+            2 => drop(cluster.ok(&["agent", "move", BOT, &format!("n{other}")])),
+            _ => drop(cluster.end(host, "KILL")),
+        }
+        if fault % 4 < 2 {
+            let has_moved = |name: &str| name != format!("n{host}");
+            until(180, "another node", || {
+                cluster.agent(BOT)["placement"]["nodeDisplayName"]
+                    .as_str()
+                    .is_some_and(has_moved)
+                    .then_some(())
+            });
+        }
+        cluster.mend(host);
+        if !cluster.has_daemon(host) {
+            cluster.start(host);
+        }
+    }
+    cafe.expect("verdict", "open: []");
+    println!("{}", cafe.order("verdict"));
+}
+
+#[test]
+fn slow_quiet_chats_cost_little_and_webhooks_wait_for_minutes() {
+    let mut cafe = Cafe::open();
+    let idle = cafe.load();
+    for _ in 0..3 {
+        cafe.order("round");
+    }
+    cafe.expect("verdict", "open: []");
+    cafe.order("quiet");
+    println!("{idle:.3} of a core without chats, {:.3} with 500", cafe.load());
+    cafe.strangers_flood_an_absent_bot(Duration::from_secs(120));
+}
