@@ -12,6 +12,7 @@
 //! unless the runner is of an earlier release.
 
 use std::{
+    io::{self, Read, Write},
     net::{TcpListener, TcpStream},
     sync::Arc,
     thread,
@@ -38,7 +39,35 @@ const PING_PAUSE: Duration = Duration::from_secs(5);
 /// Pause after a connection that could not be accepted, for example for lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-type Socket = WebSocket<TcpStream>;
+type Socket = WebSocket<Uninterrupted>;
+
+/// A node freezes its agent for a copy of HOME. That interrupts calls on a socket with a timeout.
+struct Uninterrupted(TcpStream);
+
+fn repeating(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+impl Read for Uninterrupted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        repeating(|| self.0.read(buffer))
+    }
+}
+
+impl Write for Uninterrupted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        repeating(|| self.0.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
 
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
@@ -100,7 +129,7 @@ fn serve(stream: TcpStream, board: &Board, token: &str) -> Option<()> {
     let most = Some(LOGIN_BYTES_MAX);
     let config = WebSocketConfig::default().read_buffer_size(LOGIN_BYTES_MAX);
     let config = config.max_message_size(most).max_frame_size(most);
-    let socket = &mut tungstenite::accept_with_config(stream, Some(config)).ok()?;
+    let socket = &mut tungstenite::accept_with_config(Uninterrupted(stream), Some(config)).ok()?;
     match receive(socket)? {
         Request::Login { token: shown } if shown.as_bytes().ct_eq(token.as_bytes()).into() => {}
         _ => return send(socket, &failed("log in with the agent's token first")),

@@ -396,3 +396,19 @@ fn stored_sessions_keep_their_totals_and_a_forgotten_one_says_so() {
     assert_eq!(files(), [false, true, false]);
     assert!(ask("s0", "w").to_string().contains("s0 was lost"));
 }
+
+/// A node freezes an agent for a copy of HOME, which interrupts reads as SIGSTOP does.
+#[test]
+fn a_connection_outlasts_a_freeze() {
+    let runner = Runner::shell();
+    let cancel = json!({"type": "cancel", "request": "a"});
+    let mut caller = runner.send(&cancel);
+    let freeze = "kill -STOP $0; until grep -q stopped /proc/$0/status; do :; done; kill -CONT $0";
+    for _ in 0..10 {
+        assert_eq!(caller.next(), "cancelled");
+        let frozen =
+            Command::new("sh").args(["-c", freeze, &runner.process.id().to_string()]).status();
+        assert!(frozen.unwrap().success());
+        caller.send(&cancel);
+    }
+}
