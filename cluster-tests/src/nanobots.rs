@@ -77,6 +77,8 @@ pub fn agent(bot: u32) -> String {
 pub struct Nanobots {
     /// The cluster, with the fleet `shop`.
     pub cluster: Cluster,
+    /// The runtime of bots for guests; none for nanobots with a configuration of their own.
+    runtime: Option<&'static str>,
     orders: ChildStdin,
     reports: Receiver<Report>,
     /// The bot of each message. The index of a message is its number.
@@ -88,8 +90,22 @@ pub struct Nanobots {
 impl Nanobots {
     /// Forms the cluster, with a model that answers at once.
     pub fn start() -> Result<Self> {
+        Self::form(None)
+    }
+
+    /// Like [`Nanobots::start`], for bots with the audience `everyone`, on `nanobot` or `openclaw`.
+    pub fn for_guests(runtime: &'static str) -> Result<Self> {
+        Self::form(Some(runtime))
+    }
+
+    fn form(runtime: Option<&'static str>) -> Result<Self> {
         let hosts: Cluster = Cluster::hosts(3);
-        let settings: String = install(&hosts)?;
+        let mut settings: String = install(&hosts)?;
+        if runtime == Some("openclaw") {
+            let folder = mount(&hosts, "FLEET_OPENCLAW")?;
+            let [node, package] = ["node", "node_modules/openclaw"].map(|it| folder.join(it));
+            settings += &format!("node = {node:?}\nopenclaw = {package:?}\n");
+        }
         (1..=3).for_each(|node| hosts.configure(node, &settings));
         let cluster: Cluster = hosts.form(3, "default");
         let (mut child, orders, lines): (Child, ChildStdin, BufReader<ChildStdout>) =
@@ -106,8 +122,14 @@ impl Nanobots {
         });
         cluster.ok(&["placement", "set", "--rebalance", "false"]);
         cluster.ok(&["fleet", "create", "shop"]);
-        let mut bots: Self =
-            Self { cluster, orders, reports, recipients: Vec::new(), open: BTreeMap::new() };
+        let mut bots: Self = Self {
+            cluster,
+            runtime,
+            orders,
+            reports,
+            recipients: Vec::new(),
+            open: BTreeMap::new(),
+        };
         bots.order(&json!({"thinkingMs": 0}))?;
         Ok(bots)
     }
@@ -119,7 +141,8 @@ impl Nanobots {
 
     /// Creates the bots with numbers below `count`, and waits until all are connected.
     pub fn grow(&self, count: u32) -> Result<()> {
-        let text: String = read_checkout("cluster-tests/agents/customers/nanobot.yaml");
+        let file = if self.runtime.is_some() { "bots" } else { "nanobot" };
+        let text: String = read_checkout(&format!("cluster-tests/agents/customers/{file}.yaml"));
         let shop: Value = serde_yaml_ng::from_str(
             &text.replace("$SHARED", &self.cluster.shared().to_string_lossy()),
         )?;
@@ -131,12 +154,20 @@ impl Nanobots {
                 self.cluster.cli_with(&["secret", "set", &agent(bot)], &format!("1000:{name}"));
             ensure!(said.code == 0, "{}", said.err);
             let mut spec: Value = shop["fleets"]["shop"]["agents"]["polling"].clone();
-            spec["secrets"] = json!([name]);
-            spec["secret_environment"]["BOT_TOKEN"] = json!(name);
+            if let Some(runtime) = self.runtime {
+                spec["runtime"] = json!(runtime);
+                if runtime == "nanobot" {
+                    spec["wants"] = json!({"memory_bytes": "95M"});
+                }
+                spec["bot"]["channels"]["telegram"]["token"] = json!(name);
+            } else {
+                spec["secrets"] = json!([name]);
+                spec["secret_environment"]["BOT_TOKEN"] = json!(name);
+            }
             fleet["agents"][&name] = spec;
         }
         let manifest: String = json!({"fleets": {"shop": fleet}}).to_string();
-        let apply = ["apply", "-", "--timeout", "10m", "--allow-overcommit"];
+        let apply = ["apply", "-", "--timeout", "20m", "--allow-overcommit"];
         let said: Said = self.cluster.cli_with(&apply, &manifest);
         ensure!(said.code == 0, "{}{}", said.out, said.err);
         for bot in 0..count {

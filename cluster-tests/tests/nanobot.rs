@@ -81,6 +81,28 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn the_last_bot_of_the_queue_starts_first_if_a_guest_waits() -> Result<()> {
+    // A node starts as many bots at once as it has cores.
+    let count = u32::try_from(std::thread::available_parallelism()?.get())? + 2;
+    let mut queue: Vec<u32> = (0..count).collect();
+    queue.sort_by_key(|bot| agent(*bot));
+    let [quiet, wanted] = *queue.last_chunk().unwrap();
+    let mut bots = Nanobots::for_guests("nanobot")?;
+    bots.send(wanted)?;
+    bots.grow_on_first_node(count)?;
+    bots.await_answers()?;
+    let launched = |bot| -> Result<u64> {
+        let file = format!("/proc/{}/stat", bots.cluster.agent(&agent(bot))["pid"]);
+        let stat = std::fs::read_to_string(file)?;
+        Ok(stat.rsplit_once(") ").unwrap().1.split(' ').nth(19).unwrap().parse()?)
+    };
+    let log = bots.cluster.log(1);
+    assert!(launched(wanted)? < launched(quiet)?, "{log}");
+    assert!(log.matches("a guest waits").count() == 1 && !log.contains("1000:"), "{log}");
+    Ok(())
+}
+
 /// Makes a bot for invited guests, which must say nothing to a stranger before the admission.
 fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
     let name = agent(1);

@@ -66,6 +66,8 @@ pub struct Options {
     pub proxy: String,
     /// `user:password` for the proxy.
     pub proxy_login: String,
+    /// Addresses of the server that the caller has checked. Without them, its name is resolved.
+    pub addresses: Vec<SocketAddr>,
 }
 
 /// Reads root certificates in PEM; none unless the text has certificates, and all are valid.
@@ -172,7 +174,9 @@ async fn tunnel(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
 }
 
 async fn open(uri: &Uri, options: &Options) -> Result<TcpStream, Error> {
-    let stream: TcpStream = if options.proxy.is_empty() {
+    let stream: TcpStream = if !options.addresses.is_empty() {
+        connect_first(options.addresses.clone()).await?
+    } else if options.proxy.is_empty() {
         connect_tcp(host_of(uri), port_of(uri)).await?
     } else {
         let failed = |error: Error| format!("no tunnel through {}: {error}", options.proxy);

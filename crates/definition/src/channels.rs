@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
+    backlog::Backlog,
     channel_delivery,
     channel_log::{LogRule, LoggedStates},
     config_merge::paths_at,
@@ -83,6 +84,9 @@ pub struct Channels {
     /// Names of channels whose accounts are all like that.
     #[serde(default)]
     pub called_channels: Vec<String>,
+    /// Ways to ask chat services whether messages wait for an agent that has not started.
+    #[serde(default)]
+    pub(crate) backlogs: Vec<Backlog>,
     /// Time for which a channel must stay connected after a change, in seconds.
     #[serde(default = "settle_s", deserialize_with = "amount::seconds")]
     pub settle_s: u64,

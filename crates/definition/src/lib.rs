@@ -14,13 +14,15 @@
 //!
 //! `schema/` finds the keys and the files that a runtime would refuse or ignore.
 //! `owners.rs` says how the host links accounts and admits persons. `bots` maps the key `bot`.
-//! `history.rs` says how the host asks for stored conversations.
+//! `history.rs` says how the host asks for stored conversations, and `backlog.rs` how the host
+//! asks a chat service for waiting messages.
 //!
 //! `conversation.rs` describes requests to an agent, and `reply.rs` reads the answers.
 //! `expansion.rs` checks all texts of a definition before any agent needs them.
 //! `slow_starts.rs` gives agents the time that they state for their starts.
 #![forbid(unsafe_code)]
 
+pub mod backlog;
 pub mod bots;
 mod channel_delivery;
 pub mod channel_log;

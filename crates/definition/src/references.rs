@@ -55,6 +55,12 @@ impl Reference {
         SecretReferences { template_json, parts: self.parts.clone(), keys: self.keys.clone() }
     }
 
+    /// Returns the name of the secret to which a value refers.
+    pub(crate) fn name_in<'a>(&self, value: &'a Value) -> Option<&'a str> {
+        let name = value.get(self.name_key())?.as_str()?.strip_prefix(&self.prefix)?;
+        (self.to(name) == *value).then_some(name)
+    }
+
     fn name_key(&self) -> &str {
         self.value.trim_start_matches('/')
     }

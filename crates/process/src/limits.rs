@@ -214,6 +214,16 @@ impl Limiter {
         only_if_there(&directory.join(file), weight)
     }
 
+    /// Gives `group` a fifth of its usual share of a busy processor, or the usual share again. With
+    /// less, a gateway would run into its own timeouts.
+    pub fn give_way(&self, group: &str, gives_way: bool) {
+        let Some(directory) = self.directory(1, group) else { return };
+        let (file, usual) =
+            if self.places[1] == Place::Two { ("cpu.weight", 100) } else { ("cpu.shares", 1_024) };
+        // The group is missing before the agent's launch, and after its end.
+        let _ = write_other(&directory.join(file), if gives_way { usual / 5 } else { usual });
+    }
+
     /// Returns how many processes of `group` the kernel has killed because of the memory limit.
     pub fn memory_kills(&self, group: &str) -> u64 {
         let Some(directory) = self.directory(0, group) else { return 0 };

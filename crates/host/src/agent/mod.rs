@@ -234,7 +234,12 @@ impl Task {
         let has_latest = history.definition() == assignment.definition;
         let given = if has_latest { Given::all(assignment.clone()) } else { Given::default() };
         let freezer = fleet_process::Freezer::new(group.clone(), node.thawer.clone());
-        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)), freezer);
+        let group_name = class.group_name(&id);
+        let rest = node.rests.add(&id, class.limiter.memory(&group_name), freezer);
+        if adopted.is_some() {
+            // The previous daemon may have ended while this start gave way to another.
+            class.limiter.give_way(&group_name, false);
+        }
         Self {
             id,
             node,

@@ -57,6 +57,10 @@ impl Task {
         let ticket = self.early_ticket.take().map_or_else(|| self.join_queue(), |ticket| *ticket);
         self.ticket_id = Some(ticket.id());
         let group = self.group.clone();
-        self.permit_request = Some(Box::pin(ticket.measured_turn(move || processor_usage(&group))));
+        let class = self.class.clone();
+        let id = self.id.clone();
+        let give_way = move |gives_way| class.limiter.give_way(&class.group_name(&id), gives_way);
+        let turn = ticket.measured_turn(move || processor_usage(&group));
+        self.permit_request = Some(Box::pin(async { turn.await.giving_way(give_way) }));
     }
 }

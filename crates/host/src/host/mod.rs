@@ -374,6 +374,11 @@ impl Host {
     fn start_chores(&self) {
         self.watch_room();
         tokio::spawn(self.clone().read_back());
+        let state = self.state.clone();
+        tokio::spawn(self.proxy.clone().find_waiting_guests(move |uids| {
+            let state = state.lock().expect("no holder panics");
+            state.assignments.agents.values().filter(|it| uids.contains(&it.uid)).cloned().collect()
+        }));
         tokio::spawn(self.clone().remove_old_logs());
         tokio::spawn(self.clone().save_own_states());
         tokio::spawn(self.clone().share_processor());

@@ -65,7 +65,7 @@ impl Proxy {
         Ok(Caller { id: it.id.clone(), assignment: it.assignment.clone(), policy })
     }
 
-    fn machine(&self) -> io::Result<Machine> {
+    pub(super) fn machine(&self) -> io::Result<Machine> {
         let ports = self.node.context.agent_ports;
         Ok(Machine {
             own: own_addresses()?,

@@ -13,8 +13,10 @@
 //! - A connection ends with the agent's lease, and when the list no longer allows the connection.
 //!
 //! `policy.rs` decides, `connecting.rs` acts, `slots.rs` limits, and `stream.rs` obeys the lease.
+//! `backlogs.rs` asks chat services for an agent that has not started yet.
 //! This folder may import `agent` and the folders before it.
 
+mod backlogs;
 mod connecting;
 mod policy;
 mod slots;

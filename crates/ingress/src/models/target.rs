@@ -130,6 +130,7 @@ impl<'a> Target<'a> {
             ca: self.route.ca.clone(),
             proxy: self.route.proxy.clone(),
             proxy_login: self.value(&self.route.proxy_secret).to_owned(),
+            ..Options::default()
         })
     }
 

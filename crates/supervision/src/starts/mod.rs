@@ -20,5 +20,5 @@ mod tests;
 mod timeout;
 
 pub use order::{Need, Place, StartOrder, Urgency};
-pub use slots::{Claim, has_slot};
+pub use slots::{Claim, gives_way, has_slot};
 pub use timeout::{ProcessorUsage, Timeout};

@@ -77,6 +77,8 @@ fn other_starts_leave_room_for_an_urgent_start() {
 fn waiting_work_gets_one_extra_slot_beside_other_starts() {
     assert!(fits(waited(1), &[IDLE, IDLE], 2));
     assert!(!fits(used(1), &[IDLE, IDLE], 2));
-    assert!(!fits(waited(1), &[IDLE, IDLE, waited(2)], 2));
+    assert!(!fits(waited(1), &[used(1), used(2), waited(2)], 2));
+    assert!(fits(waited(1), &[IDLE, used(300), waited(2)], 2), "quiet starts give way");
+    assert!(!fits(waited(1), &[IDLE, waited(4), waited(3), waited(2)], 2));
     assert!(!fits(waited(1), &[waited(3), waited(2)], 2));
 }

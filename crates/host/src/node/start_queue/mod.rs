@@ -13,7 +13,7 @@ mod state;
 mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
@@ -24,7 +24,7 @@ use fleet_runtime::clock;
 use fleet_supervision::starts::Need;
 pub(crate) use permit::{Permit, Ticket};
 use tokio::{
-    sync::oneshot,
+    sync::{Notify, oneshot},
     time::{Instant, sleep, sleep_until},
 };
 
@@ -75,6 +75,7 @@ pub(crate) struct StartQueue {
     /// JSON.
     file: PathBuf,
     state: Mutex<QueueState>,
+    joined: Notify,
 }
 
 /// Keeps the queue from admitting anybody while several agents join.
@@ -104,7 +105,8 @@ impl StartQueue {
         let before = fs::read(&file).ok().and_then(|ms| serde_json::from_slice(&ms).ok());
         let before: BTreeMap<String, u64> = before.unwrap_or_default();
         let starts = before.into_iter().map(|(runtime, ms)| (runtime, Duration::from_millis(ms)));
-        Self { file, state: Mutex::new(QueueState::new(slots, starts.collect())) }
+        let state = Mutex::new(QueueState::new(slots, starts.collect()));
+        Self { file, state, joined: Notify::new() }
     }
 
     /// Locks the state of the queue.
@@ -124,12 +126,23 @@ impl StartQueue {
     pub(crate) fn join(self: &Arc<Self>, agent: Starter<'_>) -> Ticket {
         let (admitted, admission) = oneshot::channel();
         let id = self.state().join(agent, admitted);
+        self.joined.notify_one();
         Ticket::new(self.clone(), id, agent.runtime, admission)
     }
 
     /// Notes that work has waited `waited_ms` for an agent that is in the queue or is starting.
     pub(crate) fn note_work(&self, uid: u32, waited_ms: u64) {
         self.state().note_work(uid, clock::now().0.saturating_sub(waited_ms));
+    }
+
+    /// Returns when an agent has joined since the last call.
+    pub(crate) async fn joined(&self) {
+        self.joined.notified().await;
+    }
+
+    /// Returns the uids of the agents that would be ready sooner if work waited for them.
+    pub(crate) fn without_work(&self) -> BTreeSet<u32> {
+        self.state().without_work()
     }
 
     /// Notes how much memory the node has left.

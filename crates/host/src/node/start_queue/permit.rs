@@ -118,12 +118,23 @@ impl Drop for Ticket {
 }
 
 impl Permit {
+    /// Names the function that lowers the agent's share of the processor, or restores the share.
+    pub(crate) fn giving_way(self, give_way: impl Fn(bool) + Send + 'static) -> Self {
+        if let Some(start) = self.ticket.queue.state().running.get_mut(&self.ticket.id) {
+            start.give_way = Box::new(give_way);
+        }
+        self
+    }
+
     /// Records how long the start took, because the agent is ready. Frees the slot at once, or
     /// after the first answer of an urgent agent.
     pub(crate) fn started(self) {
         let took = self.since.elapsed();
         let Ticket { queue, id, runtime, .. } = &self.ticket;
-        queue.record_start(runtime, took);
+        let has_given_way = queue.state().running.get(id).is_some_and(|it| it.has_given_way);
+        if !has_given_way {
+            queue.record_start(runtime, took);
+        }
         let is_urgent = queue.state().running.get(id).is_some_and(Running::is_urgent);
         if is_urgent && took >= SHORT {
             self.overdue.abort();

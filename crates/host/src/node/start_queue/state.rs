@@ -1,9 +1,12 @@
 //! Holds the waiting and the running starts, and admits the next agents.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use fleet_runtime::clock;
-use fleet_supervision::starts::{Claim, Place, StartOrder, Urgency, has_slot};
+use fleet_supervision::starts::{Claim, Place, StartOrder, Urgency, gives_way, has_slot};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{Room, Starter, TicketId};
@@ -29,6 +32,18 @@ pub(super) struct Waiting {
 pub(super) struct Running {
     claim: Claim,
     has_crashed: bool,
+    /// Lowers the agent's share of the processor, or restores the share.
+    pub(super) give_way: Box<dyn Fn(bool) + Send>,
+    /// True once the share was lowered, so that the start took longer than usual.
+    pub(super) has_given_way: bool,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.has_given_way {
+            (self.give_way)(false);
+        }
+    }
 }
 
 impl Running {
@@ -131,10 +146,40 @@ impl QueueState {
             && let Some(place) = self.order.next()
             && let Some(Waiting { has_crashed, admitted, .. }) = self.waiting.remove(&id_of(&place))
         {
-            self.running.insert(id_of(&place), Running { claim, has_crashed });
+            let start =
+                Running { claim, has_crashed, give_way: Box::new(drop), has_given_way: false };
+            self.running.insert(id_of(&place), start);
             // Sending fails if the ticket is being dropped, which frees the slot.
             let _ = admitted.send(());
         }
+        self.share_processor();
+    }
+
+    /// Lets quiet starts give way to waiting work. Each call repeats the order, because a launch
+    /// makes a new control group.
+    fn share_processor(&mut self) {
+        let now_ms = clock::now().0;
+        let claims: Vec<Claim> = self.running.values().map(|start| start.claim).collect();
+        for start in self.running.values_mut() {
+            let is_in_the_way = claims.iter().any(|other| gives_way(&start.claim, other, now_ms));
+            start.has_given_way |= is_in_the_way;
+            if start.has_given_way {
+                (start.give_way)(is_in_the_way);
+            }
+        }
+    }
+
+    /// Leaves out crashed agents, so that a message that kills its bot cannot hold the front.
+    pub(super) fn without_work(&self) -> BTreeSet<u32> {
+        if self.waiting.is_empty() && self.running.len() < 2 {
+            return BTreeSet::new();
+        }
+        let waiting = self.waiting.iter().map(|(id, it)| (id.uid, it.place.need, it.has_crashed));
+        let running = self.running.iter().map(|(id, it)| (id.uid, it.claim.need, it.has_crashed));
+        let all = waiting.chain(running);
+        all.filter(|(_, need, has_crashed)| need.work_since_ms.is_none() && !has_crashed)
+            .map(|(uid, ..)| uid)
+            .collect()
     }
 
     /// Adds an agent, which hears of its turn through `admitted`.

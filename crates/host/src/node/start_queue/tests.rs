@@ -205,3 +205,22 @@ async fn the_agents_of_a_long_queue_share_one_pass_a_second() {
     sleep(Duration::from_secs(1)).await;
     assert!(queue.describe(last).ends_with(" 97 before it"));
 }
+
+#[tokio::test]
+async fn a_quiet_start_gives_way_only_while_a_guest_waits() {
+    let (queue, _dir) = queue(1);
+    let (share, is_low) = tokio::sync::watch::channel(false);
+    let turn = queue.join(agent(0, 1, "nanobot")).turn().await;
+    let quiet = turn.giving_way(move |it| share.send(it).unwrap());
+    let [first, _second] = [2, 3].map(|uid| queue.join(agent(0, uid, "nanobot")));
+    let _crashed = queue.join(Starter { has_crashed: true, ..agent(0, 4, "nanobot") });
+    queue.note_work(2, 0);
+    assert_eq!(queue.without_work(), [1, 3].into());
+    assert!(is_admitted(&first) && *is_low.borrow());
+    drop(first);
+    assert!(!*is_low.borrow());
+    queue.note_work(3, 0);
+    assert!(*is_low.borrow());
+    quiet.started();
+    assert!(!*is_low.borrow() && queue.paces().is_empty());
+}

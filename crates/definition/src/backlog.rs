@@ -1,0 +1,152 @@
+//! Says how a node asks a chat service for the number of messages that wait for an agent.
+
+use fleet_proto::host::Assignment;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{
+    channels::CHANNELS_MAX,
+    config_merge::{get, paths_at},
+    definition::Definition,
+    launch_plan::overlay,
+};
+
+/// An entry of `channels.backlogs` in a runtime definition.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Backlog {
+    channel: String,
+    /// Dotted keys of the tokens of the channel's accounts.
+    tokens: Vec<String>,
+    /// Key beside or above a token that names another server than `server`.
+    server_key: String,
+    server: String,
+    /// Key beside or above a token that names a proxy. The node must not pass that proxy by.
+    proxy_key: String,
+    /// Path at the server, with `{token}`.
+    path: String,
+    /// JSON pointer to the number in the answer.
+    count: String,
+}
+
+/// The request for one account. The type has no `Debug`, because the address holds a token.
+pub struct Question {
+    /// The address to get.
+    pub url: String,
+    /// JSON pointer to the number of waiting messages.
+    pub count: String,
+}
+
+/// Returns the value of `key` beside `path`, or else in the nearest table above.
+fn inherited<'a>(config: &'a Value, path: &[&str], key: &str) -> Option<&'a Value> {
+    (1..path.len()).rev().find_map(|length| get(config, &path[..length])?.get(key))
+}
+
+impl Definition {
+    /// Returns whether a node can ask for the waiting messages of some agents of this runtime.
+    pub fn has_backlogs(&self) -> bool {
+        self.channels.as_ref().is_some_and(|it| !it.backlogs.is_empty())
+    }
+
+    /// Returns the text that a value of the configuration states, or to which the value refers.
+    fn text_of(
+        &self,
+        value: &Value,
+        assignment: &Assignment,
+        secret: &dyn Fn(&str) -> Option<String>,
+    ) -> Option<String> {
+        let Some(text) = value.as_str() else {
+            return secret(self.secrets.reference.as_ref()?.name_in(value)?);
+        };
+        let Some(variable) = text.strip_prefix("${").and_then(|it| it.strip_suffix('}')) else {
+            return Some(text.to_owned());
+        };
+        let spec = assignment.spec.as_ref()?;
+        match spec.secret_environment.get(variable) {
+            Some(name) => secret(name),
+            None => spec.environment.get(variable).cloned(),
+        }
+    }
+
+    /// Returns a question for each account of an agent. `secret` reads a secret of the agent.
+    pub fn backlog_questions(
+        &self,
+        assignment: &Assignment,
+        secret: &dyn Fn(&str) -> Option<String>,
+    ) -> Vec<Question> {
+        let Some((channels, spec)) = self.channels.as_ref().zip(assignment.spec.as_ref()) else {
+            return Vec::new();
+        };
+        let mut variables = spec.environment.keys().chain(spec.secret_environment.keys());
+        if variables.any(|it| it.to_uppercase().contains("_PROXY")) {
+            return Vec::new();
+        }
+        let config = overlay(assignment);
+        let question = |backlog: &Backlog, path: &[&str], token: &Value| {
+            let is_off = inherited(&config, path, "enabled").is_some_and(|it| it == false);
+            if is_off || inherited(&config, path, &backlog.proxy_key).is_some() {
+                return None;
+            }
+            let server = match inherited(&config, path, &backlog.server_key) {
+                Some(own) => self.text_of(own, assignment, secret)?,
+                None => backlog.server.clone(),
+            };
+            let token = self.text_of(token, assignment, secret)?;
+            let path = backlog.path.replace("{token}", token.trim());
+            let url = format!("{}{path}", server.trim_end_matches('/'));
+            Some(Question { url, count: backlog.count.clone() })
+        };
+        let stated = channels.stated_in(&config);
+        let mut questions = Vec::new();
+        for backlog in channels.backlogs.iter().filter(|it| stated.contains(&&*it.channel)) {
+            let tokens = backlog.tokens.iter().flat_map(|key| paths_at(&config, key));
+            let accounts = tokens.take(CHANNELS_MAX);
+            questions.extend(accounts.filter_map(|(path, token)| question(backlog, &path, token)));
+        }
+        questions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::v1::{AgentSpec, Bot, BotChannel};
+    use serde_json::json;
+
+    use super::*;
+    use crate::Runtimes;
+
+    fn urls(spec: AgentSpec) -> Vec<String> {
+        let runtimes = Runtimes::load(&[], &[].into()).unwrap();
+        let definition = runtimes.get(&spec.runtime.parse().unwrap()).unwrap();
+        let mut assignment = Assignment { spec: Some(spec), ..Default::default() };
+        runtimes.map_bot(&"f/a".parse().unwrap(), &mut assignment);
+        let secret = |name: &str| (name == "key").then(|| "1:a\n".to_owned());
+        definition.backlog_questions(&assignment, &secret).into_iter().map(|it| it.url).collect()
+    }
+
+    #[test]
+    fn both_gateways_name_the_token_of_a_bot() {
+        for runtime in ["nanobot", "openclaw"] {
+            let channel =
+                BotChannel { token: "key".into(), me: vec!["7".into()], ..Default::default() };
+            let bot = Bot { channels: [("telegram".into(), channel)].into(), ..Default::default() };
+            let spec = AgentSpec { runtime: runtime.into(), bot: Some(bot), ..Default::default() };
+            assert_eq!(urls(spec), ["https://api.telegram.org/bot1:a/getWebhookInfo"], "{runtime}");
+        }
+    }
+
+    #[test]
+    fn a_token_goes_only_where_its_gateway_would_send_it() {
+        let telegram = json!({"apiRoot": "http://own.test/", "accounts": {
+            "a": {"botToken": "2:b"},
+            "off": {"botToken": "3:c", "enabled": false},
+            "hidden": {"botToken": "4:d", "proxy": "http://proxy.test"},
+            "unset": {"botToken": "${TOKEN}"},
+        }});
+        let config_json = json!({"channels": {"telegram": telegram}}).to_string();
+        let mut spec = AgentSpec { runtime: "openclaw".into(), config_json, ..Default::default() };
+        assert_eq!(urls(spec.clone()), ["http://own.test/bot2:b/getWebhookInfo"]);
+        spec.environment.insert("https_proxy".into(), "http://proxy.test".into());
+        assert!(urls(spec).is_empty());
+    }
+}
