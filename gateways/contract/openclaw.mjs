@@ -29,7 +29,7 @@ export const hasGuests = (installation) =>
   readFileSync(`${installation}/tuning/fitting`, "utf8").includes("delivery");
 /** @type {(installation: string) => Table} */
 export const variables = (installation) =>
-  ({ node: `${installation}/node`, openclaw: `${installation}/node_modules/openclaw` });
+  ({ node: `${installation}/node`, openclaw: `${installation}/node_modules/openclaw`, installation: "${GATEWAY_INSTALLATION}" });
 /** @type {(installation: string) => string | undefined} */
 export const whatsappLibrary = (installation) => installation;
 

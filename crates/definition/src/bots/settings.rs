@@ -126,6 +126,7 @@ impl Values {
         let mut variables = Variables::default()
             .with("home", home)
             .with("time_zone", &bot.time_zone)
+            .with("installation", "${GATEWAY_INSTALLATION}")
             .with("entry_url", "${FLEET_URL}")
             .with("entry_key", "${FLEET_KEY}");
         let mut me: &[String] = &[];
