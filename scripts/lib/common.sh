@@ -285,7 +285,7 @@ install_current() (
     cat "$recipe/build"
     [ ! -d "$recipe/$version" ] || (LC_ALL=C && cat "$recipe/$version"/*)
     [ "$name" != openclaw ] || echo "$version $node_version $npm_version ${openclaw_plugins[*]}"
-    [ "$name" != nanobot ] || (LC_ALL=C && readlink -f /usr/bin/python3 && cat "$root"/gateways/nanobot/tuning/*.*)
+    [ "$name" != nanobot ] || (LC_ALL=C && readlink -f /usr/bin/python3 && cat "$root"/gateways/nanobot/{imports,tuning}/*.*)
   } | sha256sum)
   if [ "$(cat "$into/built-from" 2>/dev/null)" = "$inputs" ] && equals_lock "$into"; then exit 0; fi
   ! runs_from "$into" || die "$into does not follow from the current lock, and programs run from there: \

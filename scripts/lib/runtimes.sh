@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the runtimes of packaging/runtimes, for scripts/install, scripts/package, the quickstart and the tests.
 
-# Reads `--openclaw [VERSION]`, `--plugin NAME`, `--runtime NAME [VERSION]` and `--accept-loss NAME`,
+# Reads `--openclaw [VERSION]`, `--plugin NAME`, `--runtime NAME [VERSION]`, `--accept-loss NAME` and `--plain-imports`,
 # and leaves all other arguments in `others`.
 #
 # Sets `version` (empty without --openclaw), `named_version`, `plugins`, `runtimes` (each as NAME/VERSION),
@@ -40,6 +40,7 @@ read_runtime_options() {
         accepted_losses+=("$2")
         shift
         ;;
+      --plain-imports) export FLEET_PLAIN_IMPORTS=yes ;;
       *) others+=("$1") ;;
     esac
     shift
@@ -49,10 +50,11 @@ read_runtime_options() {
 
 # Runs a command in a folder that is its HOME, as nobody if the caller is root: without_root FOLDER COMMAND...
 #
-# The command gets only the variables that say how to reach the registry.
+# The command gets only the variables that say what to build and how to reach the registry.
 without_root() {
   local folder=$1 name variables=() drop=()
-  for name in PATH NODE_VERSION NODE_EXTRA_CA_CERTS PIP_{INDEX_URL,CERT} {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
+  for name in PATH FLEET_PLAIN_IMPORTS NODE_VERSION NODE_EXTRA_CA_CERTS PIP_{INDEX_URL,CERT} \
+    {http,https,no}_proxy {HTTP,HTTPS,NO}_PROXY; do
     [ -z "${!name:-}" ] || variables+=("$name=${!name}")
   done
   if [ "$(id -u)" = 0 ]; then

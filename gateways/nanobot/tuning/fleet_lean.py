@@ -5,8 +5,10 @@ import functools
 import gc
 import importlib
 import importlib.util
+import platform
 import re
 import sys
+import threading
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
@@ -16,6 +18,8 @@ from fleet_patch import Function, find, replaces
 
 # New objects between two garbage collections. Python's default of 700 slows imports down.
 COLLECT_AFTER: int = 20_000
+# Time without a collection after the launch, because nearly all objects of a start stay.
+START_S: float = 10
 # nanobot looks for local triggers twice a second, and for local clients once a second.
 TRIGGER_PAUSE_S: float = 3
 CLIENT_PAUSE_S: float = 60
@@ -69,7 +73,26 @@ class LazyPackage(SourceFileLoader):
         vars(module).update(__getattr__=load, __all__=list(names))
 
 
+def collect_later_garbage() -> None:
+    gc.freeze()
+    gc.enable()
+
+
+def shorten_start() -> None:
+    if importlib.util.find_spec("fleet_imports"):
+        find("fleet_imports").are_deferred = True
+    gc.disable()
+    timer: threading.Timer = threading.Timer(START_S, collect_later_garbage)
+    timer.daemon = True
+    timer.start()
+    # httpx works without its command line, which would load pygments and most of rich.
+    sys.modules["httpx._main"] = ModuleType("httpx._main")
+    # The libraries of providers would start two programs to name the system in a header.
+    vars(platform)["platform"] = lambda *_, **__: platform.system()
+
+
 def apply() -> None:
+    shorten_start()
     sys.meta_path.insert(0, LazyPackage)
     gc.set_threshold(COLLECT_AFTER)
     # A gateway uses few of the data models that it imports.
