@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use fleet_core::{Agent, LostHome, ReportHomesLost, Schedulable, State, model::Home};
 use fleet_home::permission::Permission;
-use fleet_proto::{
-    convert::host::{agent_key, parse_agent},
-    host::KeptCopy,
-};
+use fleet_proto::{convert::host::agent_key, host::KeptCopy};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
 use tokio::time::Instant;
@@ -62,8 +59,7 @@ impl Inner {
                 Permission { agent: &home.agent, uid, generation: home.last.generation.0, reader };
             let agent = Some(agent_key(&home.agent));
             // The state has forgotten the runtime, whose definition names the files to skip.
-            let earlier =
-                self.orders.get(&reader).into_iter().flatten().find(|it| it.agent == agent);
+            let earlier = self.orders.get(&reader).and_then(|orders| orders.get(&home.agent));
             let runtime = earlier.map(|it| it.runtime.clone()).unwrap_or_default();
             let source = permit(state, secret, home.node, &permission);
             (
@@ -149,14 +145,13 @@ impl Copies {
         let inner = self.inner();
         let keepers = inner.orders.iter().filter(|(keeper, _)| is_up(state, **keeper));
         for (keeper, orders) in keepers {
-            let keys = orders.iter().filter_map(|order| order.agent.as_ref());
-            let ids = keys.filter_map(|key| parse_agent(&key.fleet, &key.agent).ok());
             let is_saved = |found: &Found| {
                 let is_last = found.report.r#final && found.age_ms <= stopped_ms;
                 found.node == *keeper && (is_last || !found.report.problem.is_empty())
             };
-            let awaited = ids
-                .filter_map(|id| state.agent(&id))
+            let awaited = orders
+                .keys()
+                .filter_map(|id| state.agent(id))
                 .filter(|agent| source(state, agent) == Some(from))
                 .filter(|agent| !inner.of(&agent.id, agent.uid).iter().any(is_saved))
                 .count();

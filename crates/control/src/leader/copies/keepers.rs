@@ -4,24 +4,24 @@
 //! must have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal
 //! the agent's node measures the HOME.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
     scheduler::{failover::new_keepers, keepers},
 };
 use fleet_home::permission::{self, Permission};
-use fleet_proto::{
-    convert::host::agent_key,
-    host::{HomeReport, HomeSource, KeptCopy},
-};
+use fleet_proto::host::{HomeReport, HomeSource};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::{
-    Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, room::Rooms,
-    setbacks::Objection,
+    Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, orders::Orders,
+    room::Rooms, setbacks::Objection,
 };
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
@@ -43,7 +43,7 @@ struct Choice<'a, 'b> {
     state: &'a State,
     secret: &'b [u8],
     known: &'b Inner,
-    orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    orders: Orders,
     with_orders: NodesByAgent,
     /// The lasting keeper of each agent.
     chosen: BTreeMap<AgentId, NodeId>,
@@ -76,16 +76,8 @@ impl<'a> Choice<'a, '_> {
         if self.known.rooms.has_refused(keeper, &agent.id) {
             self.measured.entry(source).or_default().insert(agent.id.clone());
         }
-        let copy = KeptCopy {
-            home_bytes: self.known.rooms.home_bytes(source, &agent.id).unwrap_or(0),
-            agent: Some(agent_key(&agent.id)),
-            uid: agent.uid,
-            source: home_source(self.state, self.secret, agent, source, keeper),
-            runtime: agent.spec.runtime.to_string(),
-            is_urgent: false,
-            lacking: self.known.lacking(self.state, self.secret, agent, keeper),
-        };
-        self.orders.entry(keeper).or_default().push(copy);
+        let order = self.known.order_for(self.state, self.secret, agent, source, keeper);
+        self.orders.entry(keeper).or_default().insert(agent.id.clone(), order);
         self.with_orders.add(&agent.id, keeper);
     }
 
@@ -163,7 +155,7 @@ impl<'a> Choice<'a, '_> {
         let suits = |node: &NodeId| self.may_keep(*node, source) && self.fits(*node, agent, bytes);
         let nodes = || self.state.nodes().keys().copied();
         let rank = |node: &NodeId| {
-            let copies = self.orders.get(node).map_or(0, Vec::len);
+            let copies = self.orders.get(node).map_or(0, BTreeMap::len);
             let objection = self.objection(*node, agent, source);
             (objection, present != Some(*node), keepers::rank(self.state, *node, copies))
         };
@@ -385,17 +377,16 @@ impl Inner {
         let is_waiting = has_postponed || !previous.is_empty() || !last_updates.is_empty();
         for (keeper, agent, order) in last_updates {
             choice.with_orders.add(&agent, keeper);
-            choice.orders.entry(keeper).or_default().push(order);
+            choice.orders.entry(keeper).or_default().insert(agent, order.into());
         }
         let mut called = BTreeSet::new();
         for (id, to) in self.wishes.keys() {
             let Some(agent) = state.agent(id) else { continue };
             let Some(source) = source(state, agent).filter(|source| source != to) else { continue };
             called.insert(*to);
-            let key = Some(agent_key(id));
             choice.order_once(*to, agent, source);
-            let copies = choice.orders.entry(*to).or_default().iter_mut();
-            for copy in copies.filter(|copy| copy.agent == key) {
+            if let Some(copy) = choice.orders.entry(*to).or_default().get_mut(id).map(Arc::make_mut)
+            {
                 // The move waits for the copy alone.
                 copy.lacking.clear();
                 copy.is_urgent = true;
@@ -405,6 +396,7 @@ impl Inner {
             self.orders.keys().chain(choice.orders.keys()).copied().collect();
         called.extend(nodes.into_iter().filter(|it| self.orders.get(it) != choice.orders.get(it)));
         let Choice { orders, with_orders, chosen, measured, too_large, .. } = choice;
+        let has_new_orders = !called.is_empty();
         self.succession.note_choice(chosen, previous);
         self.orders = orders;
         self.with_orders = with_orders;
@@ -412,7 +404,7 @@ impl Inner {
         self.rooms.measured = measured;
         self.rooms.too_large = too_large;
         called.extend(self.rooms.urgent_nodes(state));
-        called.extend(self.name_keepers(state));
+        called.extend(self.name_keepers(state, has_new_orders));
         called.iter().for_each(|node| self.calls.entry(*node).or_default().notify_one());
         !is_waiting
             && !self.setbacks.are_pending()

@@ -13,6 +13,7 @@
 //! keeper without a gap. `setbacks.rs` finds the keepers that lag.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
 //! `losses.rs` awaits new reports after a loss, and `index.rs` finds the nodes of an agent.
+//! `orders.rs` builds and signs the orders that have changed.
 //! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
 
 mod bursts;
@@ -22,6 +23,7 @@ mod index;
 mod keepers;
 mod losses;
 mod on_demand;
+mod orders;
 mod readers;
 mod room;
 mod setbacks;
@@ -55,6 +57,7 @@ use self::{
     index::NodesByAgent,
     keepers::{is_up, source},
     on_demand::Arrivals,
+    orders::Orders,
     wishes::Wish,
 };
 pub use self::{keepers::home_source, readers::ReadPermit};
@@ -135,7 +138,9 @@ struct Inner {
     /// Hosts that have not reported, with the time of the first look.
     awaited: BTreeMap<NodeId, Instant>,
     /// Copies that each node is to keep.
-    orders: BTreeMap<NodeId, Vec<KeptCopy>>,
+    orders: Orders,
+    /// The nodes that were up when `keepers` was derived from `orders`.
+    named_for: Vec<on_demand::UpNode>,
     /// The nodes in `orders` that are to keep a copy of each name.
     with_orders: NodesByAgent,
     /// The agents on each node whose HOMEs had not arrived at the last look.
@@ -234,16 +239,11 @@ impl Copies {
 
     /// Returns the copies that a node is to keep.
     pub(super) fn orders(&self, state: &State, node: NodeId) -> Vec<KeptCopy> {
-        let mut orders = self.inner().orders.get(&node).cloned().unwrap_or_default();
+        let inner = self.inner();
+        let orders = inner.orders.get(&node).into_iter().flatten();
         // An order may be older than a purge, and would bring the erased files back.
-        let is_purged = |order: &KeptCopy| {
-            let agent =
-                order.agent.as_ref().and_then(|key| parse_agent(&key.fleet, &key.agent).ok());
-            agent.is_some_and(|agent| state.is_purged(&agent, order.uid))
-        };
-        let has_purges: bool = !state.purges().is_empty() || state.fleet_purges().next().is_some();
-        orders.retain(|order| !has_purges || !is_purged(order));
-        orders
+        let wanted = orders.filter(|(agent, order)| !state.is_purged(agent, order.uid));
+        wanted.map(|(_, order)| KeptCopy::clone(order)).collect()
     }
 
     /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep

@@ -31,14 +31,23 @@ pub(super) enum Arrivals {
     Imminent,
 }
 
+/// A node with its address, its use for placements, and whether it copies on demand.
+pub(super) type UpNode = (NodeId, String, Schedulable, bool);
+
 fn copies_on_demand(node: &Node) -> bool {
     node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPIES_ON_DEMAND)
 }
 
 impl Inner {
     /// Sorts the orders by the nodes of their agents. Returns the nodes whose keepers have changed.
-    pub(super) fn name_keepers(&mut self, state: &State) -> Vec<NodeId> {
+    pub(super) fn name_keepers(&mut self, state: &State, has_new_orders: bool) -> Vec<NodeId> {
         let up = || state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        let describe =
+            |it: &Node| (it.id, it.address.api.clone(), it.schedulable, copies_on_demand(it));
+        let named_for = std::mem::replace(&mut self.named_for, up().map(describe).collect());
+        if !has_new_orders && named_for == self.named_for {
+            return Vec::new();
+        }
         let open: Vec<&Node> = up().filter(|it| it.schedulable != Schedulable::Draining).collect();
         let are_upgraded: bool = open.iter().copied().all(copies_on_demand);
         let without_keepers = |node: &Node| {
@@ -47,7 +56,7 @@ impl Inner {
         };
         let mut named: BTreeMap<NodeId, Keepers> = up().map(without_keepers).collect();
         for keeper in up().filter(|node| copies_on_demand(node)) {
-            for order in self.orders.get(&keeper.id).into_iter().flatten() {
+            for order in self.orders.get(&keeper.id).into_iter().flat_map(BTreeMap::values) {
                 let Some(source) = &order.source else { continue };
                 let Some(keepers) = named.get_mut(&NodeId(source.node_id)) else { continue };
                 match keepers.nodes.last_mut().filter(|last| last.node_id == keeper.id.0) {

@@ -42,7 +42,7 @@ impl Inner {
     pub(super) fn name_readers(&mut self) {
         let mut named: BTreeMap<NodeId, Vec<HomeReader>> = BTreeMap::new();
         for (keeper, orders) in &self.orders {
-            for order in orders {
+            for order in orders.values() {
                 for source in order.lacking.iter().flat_map(|it| &it.source).chain(&order.source) {
                     let reader: HomeReader =
                         HomeReader { node_id: keeper.0, agent: order.agent.clone() };
