@@ -100,7 +100,7 @@ fn filter(denied: BTreeMap<i64, Vec<SeccompRule>>) -> Result<BpfProgram, seccomp
 /// own.
 const X32: u32 = 0x4000_0000;
 
-/// Builds a filter that returns `ENOSYS` for two groups of system calls:
+/// Builds the start of a filter, which returns `ENOSYS` for two groups of system calls:
 ///
 /// - `clone3`, because its flags are in memory, which a filter cannot read. Libraries fall back to
 ///   `clone`.
@@ -121,7 +121,6 @@ fn unknown() -> io::Result<BpfProgram> {
         step(libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K, 1, 0, X32)?,
         step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, clone3)?,
         step(libc::BPF_RET | libc::BPF_K, 0, 0, enosys)?,
-        step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW)?,
     ])
 }
 
@@ -139,9 +138,9 @@ fn harmful() -> Result<BpfProgram, seccompiler::Error> {
     filter(denied)
 }
 
-/// Builds the filters for agents.
-pub(crate) fn denied() -> io::Result<[BpfProgram; 2]> {
-    Ok([harmful().map_err(io::Error::other)?, unknown()?])
+/// Builds the filter for agents. It is one program, because the kernel compiles each at every start.
+pub(crate) fn denied() -> io::Result<[BpfProgram; 1]> {
+    Ok([[unknown()?, harmful().map_err(io::Error::other)?].concat()])
 }
 
 /// Installs filters for this process and every program it executes. A call is allowed if all
