@@ -328,7 +328,11 @@ impl HomeStore {
     pub fn open(&self, state: &str) -> Result<OpenState, StoreError> {
         self.complete_copy()?;
         let lock = self.lock_shared()?;
-        let point = self.points().into_iter().find(|point| point.name == state);
+        let point = match state {
+            // Each acknowledgement opens the HOME, and must not read the labels of all points.
+            "home" => self.home_point(),
+            _ => self.points().into_iter().find(|point| point.name == state),
+        };
         let point = point.ok_or_else(|| StoreError::NoState { state: state.into() })?;
         Ok(OpenState { path: self.state_path(state), point, _lock: lock })
     }

@@ -39,13 +39,17 @@ impl HomeStore {
             bytes: label.bytes,
             uid: label.uid,
         }));
-        if self.home.exists() {
-            let (uid, generation) = self.home_label().map_or((0, 0), |l| (l.uid, l.generation));
-            let at_ms = to_ms(SystemTime::now());
-            points.push(Point { name: "home".into(), at_ms, generation, bytes: 0, uid });
-        }
+        points.extend(self.home_point());
         points.sort_by_key(|point| std::cmp::Reverse(point.at_ms));
         points
+    }
+
+    pub(super) fn home_point(&self) -> Option<Point> {
+        self.home.exists().then(|| {
+            let (uid, generation) = self.home_label().map_or((0, 0), |it| (it.uid, it.generation));
+            let at_ms = to_ms(SystemTime::now());
+            Point { name: "home".into(), at_ms, generation, bytes: 0, uid }
+        })
     }
 
     /// Returns the names of the points, in order. This reads no label.
