@@ -11,7 +11,8 @@ use cluster_tests::Cluster;
 
 use crate::{
     app::{self, AGENTS, App},
-    hosting::{Row, compare},
+    comparison::Row,
+    hosting::compare,
     median,
     scale::Scale,
 };
@@ -49,17 +50,19 @@ fn load(cluster: &Cluster, app: &App, clients: u32, seconds: u64) -> Result<[Row
 
 pub(crate) fn run(binary: &Path, earlier: Option<&Path>, seconds: u64, scale: Scale) -> Result<()> {
     println!("\nacknowledged chats that append to a file, each on a new TLS connection\n");
-    compare(binary, earlier, |hosts| {
-        let (cluster, tls) = app::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
-        let app = App::new(&cluster, tls, 1)?;
-        // The first chat with an agent creates its file.
-        load(&cluster, &app, AGENTS, 1)?;
-        let alone = load(&cluster, &app, 1, seconds)?;
-        let together = load(&cluster, &app, AGENTS, seconds)?;
-        thread::sleep(scale.pick(REPORTING, Duration::ZERO));
-        for agent in cluster.agents().context("the leader lists no agents")? {
-            ensure!(agent["uncopiedAnswers"].is_null(), "answers left without a copy: {agent}");
-        }
-        Ok([alone, together].concat())
-    })
+    compare(binary, earlier, |hosts| measure(hosts, seconds, scale))
+}
+
+pub(crate) fn measure(hosts: Cluster, seconds: u64, scale: Scale) -> Result<Vec<Row>> {
+    let (cluster, tls) = app::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
+    let app = App::new(&cluster, tls, 1)?;
+    // The first chat with an agent creates its file.
+    load(&cluster, &app, AGENTS, 1)?;
+    let alone = load(&cluster, &app, 1, seconds)?;
+    let together = load(&cluster, &app, AGENTS, seconds)?;
+    thread::sleep(scale.pick(REPORTING, Duration::ZERO));
+    for agent in cluster.agents().context("the leader lists no agents")? {
+        ensure!(agent["uncopiedAnswers"].is_null(), "answers left without a copy: {agent}");
+    }
+    Ok([alone, together].concat())
 }

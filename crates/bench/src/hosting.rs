@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-use crate::{homes::load, scale::Scale};
+use crate::{comparison::Row, homes::load, scale::Scale};
 
 const NODES: u32 = 3;
 /// Number of the agents that are created at once, and then idle.
@@ -36,9 +36,6 @@ const AGENTS_PER_FLEET: usize = 100;
 /// Pause between two looks at a fleet, and the longest wait for a fleet.
 const POLL: Duration = Duration::from_millis(100);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The name of a figure, and its value.
-pub(crate) type Row = (String, f64);
 
 /// Prints what `measure` finds on three new hosts with these programs, and with the `earlier` ones.
 pub(crate) fn compare(
@@ -127,8 +124,8 @@ async fn sustained_rate(cluster: &Cluster, time: Duration, per_fleet: usize) -> 
     Ok(created as f64 / began.elapsed().as_secs_f64())
 }
 
-fn measure(hosts: Cluster, scale: Scale) -> Result<Vec<Row>> {
-    let haste = scale.pick(1, 30);
+/// Measures for the usual times, divided by `haste`.
+pub(crate) fn measure(hosts: Cluster, scale: Scale, haste: u32) -> Result<Vec<Row>> {
     let agents = scale.pick(AGENTS, 3);
     let mut cluster = hosts.form(NODES, "default");
     let daemons: Vec<u32> = (1..=NODES).map(|number| cluster.daemon_pid(number)).collect();
@@ -153,5 +150,5 @@ fn measure(hosts: Cluster, scale: Scale) -> Result<Vec<Row>> {
 
 pub(crate) fn run(binary: &Path, earlier: Option<&Path>, scale: Scale) -> Result<()> {
     println!("\nthree voters with running agents and copies\n");
-    compare(binary, earlier, |hosts| measure(hosts, scale))
+    compare(binary, earlier, |hosts| measure(hosts, scale, scale.pick(1, 30)))
 }

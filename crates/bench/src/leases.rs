@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use anyhow::{Context, Result};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use crate::{fleet, scale::Scale, workers::Workers};
+use crate::{comparison::Row, fleet, scale::Scale, workers::Workers};
 
 /// Duration of the measurement, which starts once all workers have leases.
 const WATCHED: Duration = Duration::from_secs(30);
@@ -24,9 +24,7 @@ fn usage(pid: u32) -> Result<(f64, u64)> {
 /// Prints the load that workers put on the leader.
 pub(crate) async fn run(binary: &Path, sizes: &[usize], scale: Scale) -> Result<()> {
     let watched: Duration = scale.pick(WATCHED, Duration::from_secs(3));
-    // Each worker has connections of its own, and this process holds both ends of some of them.
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+
     println!(
         "\nworkers with leases, default profile; each renews once a second over its own connection\n"
     );
@@ -41,8 +39,17 @@ pub(crate) async fn run(binary: &Path, sizes: &[usize], scale: Scale) -> Result<
     Ok(())
 }
 
-/// Measures one number of workers and prints its row.
-async fn one(binary: &Path, workers: usize, watched: Duration) -> Result<()> {
+pub(crate) async fn measure(binary: &Path, scale: Scale) -> Result<Vec<Row>> {
+    let workers = scale.pick(500, 3);
+    let micros = one(binary, workers, Duration::from_secs(scale.pick(9, 3))).await?;
+    Ok(vec![(format!("{workers} workers: the leader's time for a renewal, µs"), micros)])
+}
+
+/// Measures one number of workers and prints its row. Returns the microseconds for a renewal.
+async fn one(binary: &Path, workers: usize, watched: Duration) -> Result<f64> {
+    // Each worker has connections of its own, and this process holds both ends of some of them.
+    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
     let cluster = fleet::Cluster::start(binary).await?;
     let leader = cluster.leader_node().await?;
     let api = cluster.channel(leader)?;
@@ -67,5 +74,5 @@ async fn one(binary: &Path, workers: usize, watched: Duration) -> Result<()> {
         cpu * 1e6 / grants as f64,
         memory.saturating_sub(before) / 1024 / workers as u64,
     );
-    Ok(())
+    Ok(cpu * 1e6 / grants as f64)
 }

@@ -6,7 +6,9 @@
 
 mod app;
 mod batch;
+mod builds;
 mod chats;
+mod comparison;
 mod costs;
 mod density;
 mod etcd;
@@ -87,6 +89,8 @@ enum What {
     Hosting,
     /// Chats a second whose answers wait for the copy of HOME
     Chats,
+    /// The main figures of this build against those of --earlier, in alternating turns
+    Compare,
 }
 
 /// Measures the release binary and its alternatives
@@ -98,9 +102,18 @@ struct Args {
     /// Folder with the programs to measure [default: those of the packages]
     #[arg(long, env = "FLEET_BIN_DIR", value_name = "FOLDER")]
     programs: PathBuf,
-    /// Folder with the programs of an earlier release, for the benchmarks that compare with them
+    /// Folder with the programs of an earlier release; for compare, better with its packages
     #[arg(long, value_name = "FOLDER")]
     earlier: Option<PathBuf>,
+    /// Rows of compare
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "creates,hosting,chats,tasks,leases,nanobot"
+    )]
+    rows: Vec<comparison::Group>,
+    #[arg(long, hide = true)]
+    one_turn: Option<comparison::Group>,
     /// Use tiny sizes and check no goal for time or memory, to see that the benchmarks work
     #[arg(long)]
     tiny: bool,
@@ -111,7 +124,7 @@ struct Args {
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     #[arg(default_value_if("tiny", "true", "2"))]
     clients: Vec<usize>,
-    /// Repetitions of throughput, batch, starts, moves and their alternatives; the median counts
+    /// Repetitions of compare, throughput, batch, starts and moves; the median counts
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
     /// Number of kills for failover; node-lost makes two fewer
@@ -138,7 +151,10 @@ struct Args {
     /// Number of agents for nanobots; 0 leaves out their rows
     #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "3"))]
     nanobots: u32,
-    /// Number of agents on the node that nanobots kills while three of them are in use
+    /// Put all of these agents on one node, and kill no node
+    #[arg(long)]
+    on_one_node: bool,
+    /// Number of agents on the node that nanobots kills before guests write to three of them
     #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "4"))]
     lost_nanobots: u32,
     /// Numbers of workers for leases
@@ -155,14 +171,26 @@ struct Args {
     tasks: tasks::Options,
 }
 
+impl Args {
+    fn scale(&self) -> Scale {
+        if self.tiny { Scale::Tiny } else { Scale::Full }
+    }
+}
+
 fn main() -> Result<()> {
     let args = Args::parse();
     let missing = || format!("--programs: {} has no fleet-cluster", args.programs.display());
     let binary: PathBuf =
         args.programs.join("fleet-cluster").canonicalize().with_context(missing)?;
-    let what =
+    let mut what =
         if args.what.is_empty() { What::value_variants().to_vec() } else { args.what.clone() };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    if let Some(group) = args.one_turn {
+        return comparison::print_turn(group, &binary, &args, &runtime);
+    }
+    if args.what.is_empty() && args.earlier.is_none() {
+        what.retain(|it| *it != What::Compare);
+    }
     let mut failed: Vec<What> = Vec::new();
     for what in what {
         if let Err(error) = run(what, &binary, &args, &runtime) {
@@ -175,7 +203,7 @@ fn main() -> Result<()> {
 }
 
 fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> {
-    let scale: Scale = if args.tiny { Scale::Tiny } else { Scale::Full };
+    let scale: Scale = args.scale();
     match what {
         What::Throughput => runtime.block_on(throughput(binary, args))?,
         What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
@@ -199,10 +227,11 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Growth => growth::run(scale)?,
         What::Imbalance => imbalance::run(scale)?,
         What::Restart => restart::run(binary, args.agents, scale)?,
-        What::Nanobots => nanobots::run(binary, args.nanobots, args.lost_nanobots, args.turns)?,
+        What::Nanobots => nanobots::run(binary, args)?,
         What::Tasks => tasks::run(binary, &args.tasks)?,
         What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,
         What::Chats => chats::run(binary, args.earlier.as_deref(), args.seconds, scale)?,
+        What::Compare => comparison::run(args)?,
         What::Reach => reach::run(binary, scale)?,
         What::Homes => homes::run(binary, &args.homes, scale)?,
         What::NodeLost => {

@@ -12,15 +12,15 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use cluster_tests::nanobots::{Nanobots, agent};
 
-use crate::{gateways::cpu_seconds, median};
+use crate::{Args, comparison::Row, gateways::cpu_seconds, median};
 
 /// Number of messages that arrive at once.
 const BURST: usize = 20;
 /// Time over which the idle load is measured. The copies of HOMEs catch up meanwhile.
 const IDLE: Duration = Duration::from_secs(20);
-/// Number of bots whose customers are in a conversation when their node dies.
-const IN_USE: u32 = 3;
-/// Time for which the other bots of that node have had no message.
+/// Number of bots whose guests write after the death of their node.
+const WANTED: u32 = 3;
+/// Time for which the bots of that node have had no message.
 const UNUSED: Duration = Duration::from_secs(60);
 
 fn row(title: &str, figure: &str) {
@@ -35,10 +35,18 @@ fn row_of_waits(title: &str, waits: Vec<f64>) {
 
 /// Returns the memory of a control group's processes in MB, with their share of common pages.
 fn megabytes(group: &Path) -> Result<f64> {
+    sum_of_memory(group, ["Pss", "SwapPss"])
+}
+
+fn private_megabytes(group: &Path) -> Result<f64> {
+    sum_of_memory(group, ["Anonymous", "Swap"])
+}
+
+fn sum_of_memory(group: &Path, kinds: [&str; 2]) -> Result<f64> {
     let mut sum: f64 = 0.0;
     for pid in fs::read_to_string(group.join("cgroup.procs"))?.lines() {
         for line in fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?.lines() {
-            if let Some(("Pss" | "SwapPss", size)) = line.split_once(':') {
+            if let Some((_, size)) = line.split_once(':').filter(|it| kinds.contains(&it.0)) {
                 sum += size.trim_end_matches("kB").trim().parse::<f64>()? * 1024.0 / 1e6;
             }
         }
@@ -87,48 +95,71 @@ fn lose_single_agent(bots: &mut Nanobots, turns: usize) -> Result<()> {
     Ok(())
 }
 
-/// Kills a node with `count` bots that all have a conversation, while the youngest are in use.
-fn lose_bots_in_use(bots: &mut Nanobots, count: u32) -> Result<()> {
-    let all: Vec<u32> = (0..count).collect();
+/// Kills a node with `count` quiet bots, and writes to those that would start last.
+fn lose_quiet_bots(bots: &mut Nanobots, count: u32) -> Result<()> {
     bots.grow_on_first_node(count)?;
-    ask_in_turn(bots, &all)?;
+    // The youngest bots with the oldest use start last. A manifest creates agents by their names.
+    let mut last_first: Vec<u32> = (0..count).collect();
+    last_first.sort_by_key(|bot| std::cmp::Reverse(agent(*bot)));
+    ask_in_turn(bots, &last_first)?;
     thread::sleep(UNUSED);
-    // A manifest creates its agents in the order of their names.
-    let mut by_age = all.clone();
-    by_age.sort_by_key(|bot| agent(*bot));
-    let (unused, in_use) = by_age.split_at((count - IN_USE) as usize);
-    bots.ask(in_use)?;
-    // The last answers must reach the copies, because the bots would repeat these turns otherwise.
-    thread::sleep(IDLE / 4);
+    let (wanted, others) = last_first.split_at(WANTED as usize);
     let killed = Instant::now();
-    let title = format!("node with {count} agents killed, until the {IN_USE} in use answer");
-    row_of_waits(&title, lose(bots, 1, in_use)?);
-    bots.ask(unused)?;
+    let title =
+        format!("node with {count} agents killed, until the last {WANTED} of the queue answer");
+    row_of_waits(&title, lose(bots, 1, wanted)?);
+    bots.ask(others)?;
     row("until all others answer, too", &format!("{:.0} s", killed.elapsed().as_secs_f64()));
     // The nodes share the machine's cores, so a node without such an agent slows the other node.
-    let nodes: Vec<String> = in_use.iter().map(|bot| format!("n{}", bots.node_of(*bot))).collect();
-    row("new nodes of the agents in use", &nodes.join(", "));
+    let nodes: Vec<String> = wanted.iter().map(|bot| format!("n{}", bots.node_of(*bot))).collect();
+    row("new nodes of these agents", &nodes.join(", "));
     Ok(())
 }
 
-pub(crate) fn run(binary: &Path, count: u32, lost: u32, turns: usize) -> Result<()> {
+/// Measures the memory of `count` bots, and their starts after the loss of their node.
+pub(crate) fn measure_failover(runtime: &'static str, count: u32) -> Result<Vec<Row>> {
+    let all: Vec<u32> = (0..count).collect();
+    let bots = &mut Nanobots::for_guests(runtime)?;
+    bots.grow_on_first_node(count)?;
+    (0..3).try_for_each(|_| bots.ask(&all).map(drop))?;
+    let memory = mean(bots, &all, private_megabytes)?;
+    // The last answers must reach the copies, because the bots would repeat these turns otherwise.
+    thread::sleep(IDLE / 8);
+    bots.cluster.ok(&["node", "may-stop", "n1", "--wait", "2m"]);
+    let wait = median(lose(bots, 1, &all)?);
+    Ok(vec![
+        (
+            format!("{runtime}: start with first answer, processor seconds"),
+            mean(bots, &all, cpu_seconds)?,
+        ),
+        (format!("{runtime}: node killed until the answer, s"), wait),
+        (format!("{runtime}: private memory after three answers, MB"), memory),
+    ])
+}
+
+pub(crate) fn run(binary: &Path, args: &Args) -> Result<()> {
+    let &Args { nanobots: count, lost_nanobots: lost, turns, on_one_node, .. } = args;
     ensure!(count == 0 || count >= 3, "--nanobots {count}: each of the three nodes needs an agent");
-    ensure!(lost > IN_USE, "--lost-nanobots {lost}: state more than the {IN_USE} agents in use");
+    ensure!(lost > WANTED, "--lost-nanobots {lost}: state more than the {WANTED} with guests");
     cluster_tests::use_binary(binary);
-    println!("\n| {lost} nanobots with Telegram on one of three nodes | |\n|---|---|");
-    lose_bots_in_use(&mut Nanobots::start()?, lost)?;
+    let start = || Nanobots::for_guests("nanobot");
+    if !on_one_node {
+        println!("\n| {lost} nanobots with Telegram on one of three nodes | |\n|---|---|");
+        lose_quiet_bots(&mut start()?, lost)?;
+    }
     if count == 0 {
         return Ok(());
     }
-    println!("\n| {count} nanobots with Telegram on three nodes | |\n|---|---|");
-    if turns > 0 {
-        lose_single_agent(&mut Nanobots::start()?, turns)?;
+    let place = if on_one_node { "one node" } else { "three nodes" };
+    println!("\n| {count} nanobots with Telegram on {place} | |\n|---|---|");
+    if turns > 0 && !on_one_node {
+        lose_single_agent(&mut start()?, turns)?;
     }
 
-    let mut bots: Nanobots = Nanobots::start()?;
+    let mut bots: Nanobots = start()?;
     let all: Vec<u32> = (0..count).collect();
     let began: Instant = Instant::now();
-    bots.grow(count)?;
+    if on_one_node { bots.grow_on_first_node(count) } else { bots.grow(count) }?;
     row("until all are connected", &format!("{:.0} s", began.elapsed().as_secs_f64()));
     row("processor time until then, each", &format!("{:.2} s", mean(&bots, &all, cpu_seconds)?));
     row("memory before any answer, each", &format!("{:.0} MB", mean(&bots, &all, megabytes)?));
@@ -145,6 +176,10 @@ pub(crate) fn run(binary: &Path, count: u32, lost: u32, turns: usize) -> Result<
     let seconds: f64 = began.elapsed().as_secs_f64();
     let used: f64 = mean(&bots, &all, cpu_seconds)? - before;
     row("idle cores, each", &format!("{:.4}", used / seconds));
+    if on_one_node {
+        ensure!(all.iter().all(|bot| bots.node_of(*bot) == 1), "bots have left their node");
+        return Ok(());
+    }
     let node: u32 = bots.node_of(count - 2);
     row_of_waits("full node killed, until its agents answer", lose(&mut bots, node, &all)?);
     Ok(())

@@ -13,6 +13,7 @@ use fleet_proto::v1::{WaitForTaskRequest, task_service_client::TaskServiceClient
 use tonic::transport::Channel;
 
 use crate::{
+    comparison,
     load::{self, Write},
     median,
     task_queues::{self, apply, create_queues, on_leader, request},
@@ -111,7 +112,7 @@ fn print_delays(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn print_rate(cluster: &Cluster) -> Result<()> {
+fn submissions_a_second(cluster: &Cluster) -> Result<f64> {
     create_queues(cluster, CLIENTS)?;
     // The first copies of the new HOMEs would compete with the submissions.
     for number in 1..=CLIENTS {
@@ -128,8 +129,25 @@ fn print_rate(cluster: &Cluster) -> Result<()> {
         };
         load::run(CLIENTS, 2, submitter).await
     })?;
+    Ok(rate.rate)
+}
+
+pub(crate) fn measure() -> Result<Vec<comparison::Row>> {
+    let cluster = Cluster::formed(3, "default");
+    apply(&cluster, CLOCK)?;
+    let (to_start, to_success) = on_leader(&cluster, delays)?;
+    drop(cluster);
+    Ok(vec![
+        ("task: submission to start, ms".into(), to_start),
+        ("task: start to success with a copy, ms".into(), to_success),
+        ("tasks submitted a second".into(), submissions_a_second(&Cluster::formed(3, "default"))?),
+    ])
+}
+
+fn print_rate(cluster: &Cluster) -> Result<()> {
+    let rate = submissions_a_second(cluster)?;
     let note: &str = if cfg!(debug_assertions) { " without optimisation" } else { "" };
-    println!("| submissions a second from {CLIENTS} clients{note} | {:.0} |", rate.rate);
+    println!("| submissions a second from {CLIENTS} clients{note} | {rate:.0} |");
     Ok(())
 }
 
