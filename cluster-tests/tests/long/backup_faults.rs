@@ -41,6 +41,13 @@ fn use_s3(shop: &mut Shop, disk: &Disk) -> Server {
     let said = shop.at_target("to");
     assert!(said.err.contains("signature") && !said.err.contains("did not answer"), "{said:?}");
     shop.variables.push((S3_KEYS[1].0, S3_KEYS[1].1.into()));
+    let target =
+        std::mem::replace(&mut shop.target, vec!["s3:http://10.87.0.254:8333/misspelt".into()]);
+    for is_first in [true, false] {
+        let said = shop.at_target("to");
+        assert_eq!(said.err.contains("has created it"), is_first, "{said:?}");
+    }
+    shop.target = target;
     server
 }
 
@@ -106,6 +113,11 @@ fn damage_for_good(shop: &mut Shop, disk: &Disk) {
     shop.assert_status(6, "BACKUP_DAMAGED");
     let all = ids(&shop.cluster);
     assert_eq!(shop.hurt(&format!("--backup {} ", all[2])), ["f/a"]);
+    let process = shop.cluster.agent("f/a")["pid"].clone();
+    let refused = shop.cluster.cli(&["backup", "restore", "f/a", "--backup", &all[2]]);
+    assert_eq!(shop.cluster.agent("f/a")["pid"], process, "the agent has stopped in vain");
+    assert_fails(&refused, "keeps running");
+    shop.cluster.ok(&["backup", "restore", "f/b", "--backup", &all[2]]);
     assert_fails(&shop.cluster.cli(&["backup", "delete", &all[0]]), "BACKUP_NEEDED");
     assert_fails(&shop.cluster.cli(&["backup", "delete", "latest"]), "BACKUP_NOT_FOUND");
     disk.fill();

@@ -163,6 +163,9 @@ pub async fn in_background<T: Send + 'static>(
     result.await.unwrap_or(Err(ResticError::Cancelled))
 }
 
+/// Option of [`Restic::read_back`], whose output has the size of a HOME and is discarded.
+const AS_ARCHIVE: &str = "--archive=tar";
+
 /// Returns a directory for the work on backups, which agents cannot see. It may not exist yet.
 pub fn work_directory(name: &str) -> PathBuf {
     Path::new(HOMES).join(".backup").join(name)
@@ -395,6 +398,9 @@ impl Restic {
         }
         command.args(arguments).current_dir(directory);
         command.stdout(output.try_clone()?).stderr(errors.try_clone()?);
+        if arguments.contains(&AS_ARCHIVE) {
+            command.stdout(Stdio::null());
+        }
         // A snapshot names its cluster in a tag.
         let tagged: Option<&str> = arguments.iter().find_map(|it| it.strip_prefix("cluster="));
         // `unlock` needs the real host name to recognise the locks of other programs on this node.
@@ -434,6 +440,15 @@ impl Restic {
     /// When restic fails or takes too long.
     pub fn run(&self, effort: Effort, arguments: &[&str]) -> Result<Vec<u8>, ResticError> {
         self.run_in(Path::new("/"), effort, arguments)
+    }
+
+    /// Reads a folder of a snapshot whole, and keeps nothing.
+    ///
+    /// # Errors
+    /// When a file cannot be read.
+    pub fn read_back(&self, snapshot: &str, folder: &str) -> Result<(), ResticError> {
+        self.run(Effort::Transfer, &["dump", "--no-lock", "--quiet", AS_ARCHIVE, snapshot, folder])
+            .map(drop)
     }
 
     /// Returns the version of restic, such as "0.16.4".

@@ -180,6 +180,14 @@ pub(crate) fn keeps_versions(restic: &Restic) -> Result<bool, Error> {
     })
 }
 
+/// Returns whether the server says that it has no such bucket.
+pub(crate) fn lacks_bucket(restic: &Restic) -> Result<bool, Error> {
+    with_client(restic, Effort::Probe, async |client| {
+        let answer = client.object("config", Action::Read).await?;
+        Ok(element(answer.body(), "Code") == Some("NoSuchBucket"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

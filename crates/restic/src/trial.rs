@@ -44,6 +44,11 @@ impl Restic {
         }
     }
 
+    /// Returns whether the target is a bucket that is known not to exist yet.
+    pub fn lacks_bucket(&self) -> bool {
+        self.location == Location::S3 && s3::lacks_bucket(self).unwrap_or(false)
+    }
+
     /// Returns whether the target is a bucket that is known to keep deleted objects.
     pub fn keeps_versions(&self) -> bool {
         self.location == Location::S3 && s3::keeps_versions(self).unwrap_or(false)

@@ -12,7 +12,7 @@ use fleet_control::{
     leader::backups::UpNode,
 };
 use fleet_core::{
-    Agent, Operation, Rejection, State,
+    Agent, Desired, Operation, Rejection, State,
     commands::NoteBackupRun,
     model::{BackupChecks, BackupRun, Backups},
     scheduler::pending::waits_for_home,
@@ -175,6 +175,31 @@ impl Api {
         Ok((id, entry))
     }
 
+    /// Reads a HOME back if its backup may be damaged, so that the agent does not stop in vain. A
+    /// refusal of the whole backup would be wrong, because most damage spares most HOMEs.
+    async fn check_unhurt(
+        &self,
+        repository: &Repository,
+        backup: &str,
+        agent: &AgentId,
+        home: &Entry,
+    ) -> Result<(), Status> {
+        let checks = self.backup_record().await?.checks;
+        if !checks.has_unresolved_damage() && !checks.damaged.iter().any(|it| it == backup) {
+            return Ok(());
+        }
+        let snapshot = home.snapshot.clone();
+        let folder = format!("/homes/{agent}");
+        let read = with_restic(repository, move |restic| restic.read_back(&snapshot, &folder));
+        read.await.map_err(|error| {
+            target_failed(format!(
+                "backup {backup} is damaged, and its HOME of {agent} cannot be read ({}); the \
+                 agent keeps running: choose a sound backup from `fleet-cluster backup list`",
+                error.message().replace(char::is_control, "?")
+            ))
+        })
+    }
+
     /// Returns an agent, and the node that gets its HOME.
     fn destination(&self, state: &State, id: &AgentId) -> Result<(Agent, UpNode), Status> {
         let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
@@ -216,6 +241,9 @@ impl Api {
         }
         let home_time = Some(timestamp(Timestamp(entry.time_ms)));
         if request.validate_only {
+            if agent.desired == Desired::Running {
+                self.check_unhurt(&repository, &backup_id, &id, &entry).await?;
+            }
             let found = RestoreHomeFromBackupResponse { backup_id, home_time, replaced: None };
             return Ok((node.id, found));
         }

@@ -20,6 +20,8 @@ use crate::Api;
 
 /// Longest time for the trial of one voter.
 const TRIAL_MAX: Duration = Duration::from_secs(120);
+const CREATED_BUCKET: &str = "the bucket did not exist, so the cluster has created it with the \
+    server's default settings: if you meant another bucket, repeat the command with its name";
 const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so purged HOMEs stay there, and \
     deleting backups frees no room: give the bucket a lifecycle rule that expires noncurrent \
     versions";
@@ -61,9 +63,10 @@ impl Api {
         let own = repository.clone();
         let opened = in_background(|cancelled| {
             let restic = Restic::new(own, cancelled)?;
-            Ok((open_or_create(&restic)?, restic.keeps_versions()))
+            let is_new_bucket = restic.lacks_bucket();
+            Ok((open_or_create(&restic)?, restic.keeps_versions(), is_new_bucket))
         });
-        let (id, keeps_versions) = opened.await.map_err(|error| match error {
+        let (id, keeps_versions, is_new_bucket) = opened.await.map_err(|error| match error {
             ResticError::WrongPassword => target_failed(
                 "the location has a repository with another password: name that password with \
                  --password-file, or choose another location",
@@ -71,6 +74,7 @@ impl Api {
             error => target_failed(format!("on node {leader}, {error}")),
         })?;
         let mut warnings = self.raft.read(|state| absent_voters(state, &nodes));
+        warnings.extend(is_new_bucket.then(|| CREATED_BUCKET.to_owned()));
         warnings.extend(keeps_versions.then(|| KEEPS_VERSIONS.to_owned()));
         let calls: Vec<_> = nodes.into_iter().map(|node| ask(node, repository.clone())).collect();
         let mut answers = stream::iter(calls).buffered(NODES_AT_ONCE);

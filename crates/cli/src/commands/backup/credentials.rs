@@ -42,6 +42,13 @@ impl Credentials {
     pub fn read(&self, location: &str) -> Result<BackupCredentials> {
         let is_s3 = location.starts_with("s3:");
         let variable = |name| std::env::var(name).ok().filter(|_| is_s3).unwrap_or_default();
+        // Amazon's temporary keys begin like this, and work only together with their token.
+        anyhow::ensure!(
+            !variable("AWS_ACCESS_KEY_ID").starts_with("ASIA")
+                || variable("AWS_SESSION_TOKEN").is_empty(),
+            "AWS_ACCESS_KEY_ID is a temporary key, with which backups would soon fail: use the \
+             lasting key of an IAM user, and unset AWS_SESSION_TOKEN"
+        );
         let uses_tls = is_s3 && !location.starts_with("s3:http://");
         let of_restic = std::env::var_os("RESTIC_CACERT").filter(|it| uses_tls && !it.is_empty());
         let s3_ca = match &self.ca {
