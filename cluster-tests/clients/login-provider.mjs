@@ -33,6 +33,7 @@ async function answer(request, response) {
   if (!request.url.startsWith("/interaction/")) return provider.callback()(request, response);
   const accountId = request.headers["x-person"] ?? request.url.split("?person=")[1];
   if (!accountId) return response.setHeader("content-type", "text/html").end('<form><button name="person" value="maria">I am Maria</button></form>');
+  if (accountId === "locked") return provider.interactionFinished(request, response, { error: "access_denied", error_description: "ask <b>IT" });
   const grant = new provider.Grant({ accountId, clientId: "fleet" });
   grant.addOIDCScope("openid email groups");
   return provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } });

@@ -97,6 +97,8 @@ impl World {
             "--session",
             session,
         ];
+        let odd = self.cluster.cli_with(&[&set[..], &["--scope=teams"]].concat(), SECRET);
+        assert!(odd.err.contains("with the scope teams, because"), "{odd:?}");
         let said = self.cluster.cli_with(&set, SECRET);
         assert!(said.code == 0 && !said.out.contains(SECRET), "{said:?}");
     }
@@ -173,6 +175,26 @@ fn only_named_people_log_in(world: &World) {
     world.await_text("maria", 3, "/data/visitor/", r#""name":"maria""#);
 }
 
+fn the_provider_says_what_it_refuses(world: &World) {
+    let page = world.log_in("locked", 1, "");
+    assert!(page.contains("access_denied (ask &lt;b>IT)") && page.ends_with("400"), "{page}");
+    world.begin("locked", 1, "");
+    let forged = format!("{PAGE}/oidc/callback?error=forged&state=guessed");
+    assert!(!world.visit("locked", 1, &[&forged]).contains("forged"));
+}
+
+fn a_token_manages_nothing_without_management(world: &World, host: u32, token: &str) {
+    assert_eq!(world.set_domain(&["--no-management"]).code, 0);
+    world.await_text("nobody", host, "/", "404");
+    let call = |path: &str, method| {
+        world.visit("tool", host, &["--oauth2-bearer", token, method, &format!("{PAGE}{path}")])
+    };
+    for path in ["/fleet.v1.NodeService/ListNodes", "/call/NodeService/ListNodes", "/mcp"] {
+        assert!(call(path, "-d{}").ends_with("404"), "{path}");
+    }
+    world.await_text("nobody", host, "/v1/models", "the request has no token");
+}
+
 #[test]
 fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
     let mut world = World::start(Cluster::formed(3, CALM), 90 * 24 * 3_600);
@@ -202,6 +224,7 @@ fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
     }
     (1..=3).for_each(|host| world.await_text("nobody", host, "/login", "true"));
     only_named_people_log_in(&world);
+    the_provider_says_what_it_refuses(&world);
 
     let back = world.begin("ben", leader, "");
     world.cluster.power_off(leader);
@@ -229,4 +252,5 @@ fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
     world.await_text("maria", other, "/data/fleets/", "sizes");
     world.cluster.ok(&["domain", "clear", "--login"]);
     world.await_text("maria", other, "/data/fleets/", "Your login has ended");
+    a_token_manages_nothing_without_management(&world, other, token.trim());
 }

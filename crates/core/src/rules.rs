@@ -211,6 +211,9 @@ pub const RULES_OF_GUESTS: u32 = 12;
 /// person, its signed channels and its web chat, and the places for the results of tasks.
 pub const RULES_OF_SUPPORT: u32 = 12;
 
+/// First version whose nodes can serve the domain without management.
+pub const RULES_OF_CLOSED_DOMAINS: u32 = 12;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -5,7 +5,7 @@
 
 use fleet_client::GrantToken;
 use fleet_proto::{
-    error::{reason, status},
+    error::{metadata, reason, status},
     host::FinishLoginRequest,
 };
 use fleet_types::GrantName;
@@ -57,7 +57,8 @@ pub(crate) fn redirect(location: &str, value: &str) -> Answer {
     answer
 }
 
-/// Explains a failed login. Anybody can get this answer, so it repeats no text of the error.
+/// Explains a failed login. Anybody can get this answer, so it repeats no text of the error but
+/// the provider's answer to this very browser.
 pub(crate) fn refused(error: &Status) -> Answer {
     let (code, why) = match reason(error).unwrap_or_default().as_str() {
         "LOGIN_WITHOUT_GRANT" => (
@@ -73,7 +74,9 @@ pub(crate) fn refused(error: &Status) -> Answer {
             "The login has failed. If this happens again, tell the operator.",
         ),
     };
-    let page = include_str!("../assets/refused.html").replace("{why}", why);
+    let said = metadata(error, "said").map(|it| it.replace('&', "&amp;").replace('<', "&lt;"));
+    let why = said.map_or(why.into(), |it| format!("The login provider has refused: {it}"));
+    let page = include_str!("../assets/refused.html").replace("{why}", &why);
     answer(code, "text/html; charset=utf-8", page)
 }
 
@@ -94,11 +97,16 @@ pub(crate) async fn start(logins: &dyn Logins, head: &Parts) -> Answer {
 pub(crate) async fn finish(logins: &dyn Logins, head: &Parts) -> Result<GrantToken, Status> {
     let begun = cookie(head, COOKIE).and_then(|it| it.split_once('.'));
     let code = parameter(head, "code");
-    let Some((secret, grant)) = begun.filter(|_| !code.is_empty()) else {
+    let error = match (parameter(head, "error"), parameter(head, "error_description")) {
+        (name, words) if name.is_empty() || words.is_empty() => name,
+        (name, words) => format!("{name} ({words})"),
+    };
+    let Some((secret, grant)) = begun.filter(|_| !code.is_empty() || !error.is_empty()) else {
         return Err(status(Code::InvalidArgument, "LOGIN_INVALID", "no login is under way", &[]));
     };
     let state = parameter(head, "state");
-    let request = FinishLoginRequest { secret: secret.into(), grant: grant.into(), state, code };
+    let request =
+        FinishLoginRequest { secret: secret.into(), grant: grant.into(), state, code, error };
     let token = logins.finish(request).await?;
     token.parse().map_err(|_| Status::internal("the leader has sent no token"))
 }

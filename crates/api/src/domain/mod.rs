@@ -20,7 +20,12 @@ mod schedule;
 use std::{sync::Mutex, time::Duration};
 
 use fleet_control::auth::sealing::{keyed_number, open_site, seal_site};
-use fleet_core::{Operation, State, commands::SetSite, model::SitePart, rules::RULES_OF_DOMAINS};
+use fleet_core::{
+    Operation, State,
+    commands::SetSite,
+    model::SitePart,
+    rules::{RULES_OF_CLOSED_DOMAINS, RULES_OF_DOMAINS},
+};
 use fleet_proto::{
     convert::api::timestamp,
     error::status,
@@ -83,13 +88,14 @@ impl Api {
         let Some(known) = self.certification(state) else {
             return GetDomainResponse { login_provider, ..Default::default() };
         };
-        let SiteDomain { host, acme_directory, acme_ca, workers, .. } = known.domain.clone();
+        let SiteDomain { host, acme_directory, acme_ca, workers, without_management, .. } =
+            known.domain.clone();
         let name = |id| Some(state.nodes().get(&NodeId(id))?.name.to_string());
         let workers = workers.into_iter().filter_map(name).collect();
         let next = known.next_order_ms().map(Timestamp);
         let ordering = next.is_some_and(|it| it <= clock::now());
         GetDomainResponse {
-            domain: Some(Domain { host, acme_directory, acme_ca, workers }),
+            domain: Some(Domain { host, acme_directory, acme_ca, workers, without_management }),
             expire_time: known.issued().map(|it| timestamp(Timestamp(it.ends_ms))),
             next_order_time: next.filter(|_| !ordering).map(timestamp),
             ordering,
@@ -106,8 +112,15 @@ impl DomainService for Api {
         request: Request<SetDomainRequest>,
     ) -> Result<Response<SetDomainResponse>, Status> {
         let request = request.into_inner();
-        let domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
-        if domain.is_some() {
+        let mut domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
+        if let Some(domain) = &mut domain {
+            // An older command line renews with only those settings that it knows.
+            let present =
+                self.raft.read(|state| self.certification(state)).filter(|_| request.renew);
+            domain.without_management |= present.is_some_and(|it| it.domain.without_management);
+            if domain.without_management {
+                self.check_node_rules(RULES_OF_CLOSED_DOMAINS)?;
+            }
             // An older node would let agents answer in the origin of the page.
             self.check_node_rules(RULES_OF_DOMAINS)?;
         }
@@ -132,6 +145,7 @@ impl DomainService for Api {
         // The log holds a hash of each request, from which a reader could guess a short secret.
         let hidden = keyed_number(&self.secrets.agent_token_key, request.client_secret.as_bytes());
         request.client_secret = hidden.to_string();
+        let mut warnings = Vec::new();
         if let Some(provider) = &provider
             && !self.is_done(&request.request_id, &request).await?
         {
@@ -139,10 +153,14 @@ impl DomainService for Api {
                 let why = "a login needs a domain: run `fleet-cluster domain set NAME` first";
                 return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
             }
-            oidc::discover(provider).await?;
+            warnings.extend(oidc::unknown_scopes(provider, &oidc::discover(provider).await?));
+            if self.raft.read(|state| self.domain_host(state)).is_none() {
+                warnings
+                    .push("the domain has no page: set it again without --no-management".into());
+            }
         }
         let set = self.set_part(SitePart::Provider, provider.as_ref());
         self.change(&request.request_id, &request, set).await?;
-        Ok(Response::new(SetLoginProviderResponse {}))
+        Ok(Response::new(SetLoginProviderResponse { warnings }))
     }
 }

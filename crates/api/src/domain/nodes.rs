@@ -31,8 +31,10 @@ use crate::Api;
 type Answer<T> = Result<Response<T>, Status>;
 
 impl Api {
+    /// Returns the name at which nodes serve the page.
     pub(crate) fn domain_host(&self, state: &fleet_core::State) -> Option<String> {
-        Some(self.certification(state)?.domain.host)
+        let domain = self.certification(state)?.domain;
+        (!domain.without_management).then_some(domain.host)
     }
 
     /// Returns the domain as far as a node may know it, from this voter's own state.
@@ -47,6 +49,7 @@ impl Api {
             GetSiteResponse {
                 host,
                 may_serve: true,
+                without_management: known.domain.without_management,
                 uses_acme: known.uses_acme(),
                 certificate_pem: known.issued().map(|it| it.pem.clone()).unwrap_or_default(),
                 has_login_provider: state.site(SitePart::Provider).is_some(),

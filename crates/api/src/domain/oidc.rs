@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context;
+use fleet_definition::channels::one_line;
 use fleet_proto::{error::status, host::FinishLoginRequest, storage::SiteProvider};
 use fleet_types::Revision;
 use openidconnect::{
@@ -34,6 +35,8 @@ const DISCOVERY_KEPT: Duration = Duration::from_secs(10);
 const REDEEMING_MAX: usize = 16;
 /// Longest code, in bytes.
 const CODE_BYTES_MAX: usize = 8_192;
+/// Most characters that a message quotes from the provider.
+const QUOTED_CHARS_MAX: usize = 400;
 
 type Client = CoreClient<
     EndpointSet,
@@ -110,6 +113,25 @@ pub(super) async fn discover(provider: &SiteProvider) -> Discovery {
     CoreProviderMetadata::discover_async(issuer, &fetcher).await.map_err(|it| failed(provider, it))
 }
 
+/// Warns of scopes that the provider does not list. A refusal would be wrong, because the standard
+/// lets a provider accept further scopes.
+pub(super) fn unknown_scopes(
+    provider: &SiteProvider,
+    found: &CoreProviderMetadata,
+) -> Option<String> {
+    let listed: Vec<&str> = found.scopes_supported()?.iter().map(|it| it.as_str()).collect();
+    let stated = provider.scopes.iter().map(String::as_str);
+    let unknown: Vec<&str> = stated.filter(|it| !listed.contains(it)).collect();
+    (!unknown.is_empty()).then(|| {
+        format!(
+            "the provider will probably refuse each login with the scope {}, because it lists only \
+             {}: repeat the command without that --scope",
+            unknown.join(", "),
+            one_line(&listed.join(", "), QUOTED_CHARS_MAX)
+        )
+    })
+}
+
 /// Redeems a code, and checks signature, issuer, audience, nonce and time of the ID token.
 async fn redeem(
     client: &Client,
@@ -122,7 +144,12 @@ async fn redeem(
     let tokens = exchange.request_async(&fetcher).await?;
     let token: Token = tokens.id_token().context("it sends no ID token")?.to_string().parse()?;
     let nonce = Nonce::new(derive(&request.secret, "nonce"));
-    let claims = token.into_claims(&client.id_token_verifier(), &nonce)?;
+    // Zitadel names further audiences. Such a token counts if it was issued to this client.
+    let checks = client.id_token_verifier().set_other_audience_verifier_fn(|_| true);
+    let claims = token.into_claims(&checks, &nonce)?;
+    let is_own =
+        claims.audiences().len() == 1 || claims.authorized_party() == Some(client.client_id());
+    anyhow::ensure!(is_own, "its ID token has further audiences, and `azp` is not this client");
     let mut email = claims.email().filter(|_| claims.email_verified() == Some(true)).cloned();
     let mut groups = claims.additional_claims().groups(&provider.groups_claim);
     // The standard lets a provider keep these claims out of the ID token.
@@ -190,6 +217,12 @@ impl Logins {
         {
             let why = "the provider's answer does not belong to this browser: log in again";
             return Err(status(Code::InvalidArgument, "LOGIN_INVALID", why, &[]));
+        }
+        if !request.error.is_empty() {
+            let said = one_line(&request.error, QUOTED_CHARS_MAX);
+            let why = "the login provider has refused a login";
+            tracing::warn!(said, "{why}");
+            return Err(status(Code::InvalidArgument, "LOGIN_INVALID", why, &[("said", &said)]));
         }
         let _permit = self.redeeming.acquire().await;
         let client = self.client(settings).await?;

@@ -72,7 +72,9 @@ pub(super) fn domain(
     let renew = request.renew;
     let uses_acme = request.domain.as_ref().is_some_and(|it| !it.acme_directory.is_empty());
     check(uses_acme || !renew, "renew", "true", "only a domain with ACME is renewed")?;
-    let Some(Domain { host, acme_directory, acme_ca, workers }) = request.domain.clone() else {
+    let Some(Domain { host, acme_directory, acme_ca, workers, without_management }) =
+        request.domain.clone()
+    else {
         return Ok(None);
     };
     let advice = "write a DNS name in ASCII and perhaps a port, like bots.example.com";
@@ -89,7 +91,7 @@ pub(super) fn domain(
         node.map(|it| it.id.0).ok_or_else(|| invalid("domain.workers", name, advice))
     };
     let workers = workers.iter().map(number).collect::<Result<_, _>>()?;
-    Ok(Some(SiteDomain { host, acme_directory, acme_ca, workers, renew }))
+    Ok(Some(SiteDomain { host, acme_directory, acme_ca, workers, renew, without_management }))
 }
 
 pub(super) fn provider(request: &SetLoginProviderRequest) -> Result<Option<SiteProvider>, Status> {

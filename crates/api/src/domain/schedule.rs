@@ -6,12 +6,14 @@
 //!
 //! # Choice
 //! The renewal begins after two thirds of the lifetime. After a failure the pause doubles from 2
-//! to 64 minutes, which makes at most the 5 failures an hour that Let's Encrypt allows.
+//! minutes to a day. Let's Encrypt allows 5 failures an hour, and blocks a name that keeps failing.
 //!
 //! # Guarantees
 //! The decision rests on stored facts, so a new leader orders no sooner than the last one.
 
 use fleet_proto::storage::{SiteCertificate, SiteDomain};
+
+const PAUSE_MAX_MS: u64 = 24 * 3_600_000;
 
 /// The domain with its certificate.
 #[derive(Clone)]
@@ -51,7 +53,9 @@ impl Certification {
         let step_ms = life_ms.map_or(u64::MAX, |it| (it / 30).max(1_000));
         let is_asked_for = self.domain.renew && ordered_for != self.revision;
         self.uses_acme().then(|| match (self.failures(), life_ms) {
-            (failures @ 1.., _) => ordered_ms + step_ms.min(60_000 << failures.min(6)),
+            (failures @ 1.., _) => {
+                ordered_ms + step_ms.min(60_000 << failures.min(20)).min(PAUSE_MAX_MS)
+            }
             (0, Some(life_ms)) if !is_asked_for => {
                 let has_succeeded = self.certificate.failures == 0;
                 let earliest = if has_succeeded { ordered_ms + step_ms } else { 0 };
@@ -96,7 +100,7 @@ mod tests {
 
     #[test]
     fn failures_lengthen_the_pause() {
-        for (failures, minutes) in [(1, 2), (2, 4), (6, 64), (u32::MAX, 64)] {
+        for (failures, minutes) in [(1, 2), (2, 4), (6, 64), (u32::MAX, 24 * 60)] {
             let fail = |it: &mut Certification| {
                 it.revision = 1;
                 it.certificate.failures = failures;

@@ -69,6 +69,9 @@ pub struct Set {
     /// Trust this worker with the key and with the tokens of visitors; may be repeated
     #[arg(long = "worker", value_name = "NODE", value_delimiter = ',')]
     workers: Vec<String>,
+    /// Serve only webhooks, chats and tasks at the name: no page, no MCP, and no calls of the API
+    #[arg(long)]
+    no_management: bool,
     #[command(flatten)]
     wait: Wait,
 }
@@ -84,7 +87,7 @@ pub struct Login {
     /// Read no secret, because the client is public
     #[arg(long)]
     no_secret: bool,
-    /// Ask for this scope beside openid and email, like groups; may be repeated
+    /// Ask for this scope beside openid and email, if the provider has it; may be repeated
     #[arg(long = "scope", value_name = "SCOPE", value_delimiter = ',')]
     scopes: Vec<String>,
     /// Claim with the groups of a person
@@ -130,6 +133,7 @@ fn describe(shown: &GetDomainResponse) -> String {
     let redirect = session.as_ref().map(|_| format!("https://{}/oidc/callback", domain.host));
     sheet(&[
         ("address", format!("https://{}", domain.host)),
+        ("management", if domain.without_management { "off".into() } else { String::new() }),
         ("workers", domain.workers.join(", ")),
         ("certificate", certificate),
         ("authority", domain.acme_directory.clone()),
@@ -177,7 +181,8 @@ async fn set_provider(client: &Client, login: Option<Login>) -> Result<()> {
             Some(LoginProvider { issuer, client_id, scopes, groups_claim, session_ttl, ca });
     }
     let client = client.with_attempt(DISCOVERY_MAX);
-    call!(client, DomainServiceClient::set_login_provider, request).await?;
+    let answer = call!(client, DomainServiceClient::set_login_provider, request).await?;
+    answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     Ok(())
 }
 
@@ -186,10 +191,31 @@ pub async fn run(global: &Global, command: Domain) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
         Domain::Get => {}
-        Domain::Set(Set { name: host, acme, ca, own_certificate, workers, wait }) => {
+        Domain::Set(Set {
+            name: host,
+            acme,
+            ca,
+            own_certificate,
+            workers,
+            no_management,
+            wait,
+        }) => {
+            let health = format!("https://{host}/health");
             let acme_directory = if own_certificate { String::new() } else { acme };
-            let domain = v1::Domain { host, acme_directory, acme_ca: read_roots(ca)?, workers };
+            let domain = v1::Domain {
+                host,
+                acme_directory,
+                acme_ca: read_roots(ca)?,
+                workers,
+                without_management: no_management,
+            };
             set(&client, Some(domain), false).await?;
+            if own_certificate {
+                eprintln!(
+                    "warning: the cluster does not check that a node has a certificate for this \
+                     name in [webhooks]: try `curl {health}`"
+                );
+            }
             await_order(&client, wait).await?;
         }
         Domain::Renew { wait } => {

@@ -43,7 +43,7 @@ impl PublicApi {
         }
     }
 
-    /// Returns whether a path is of the API. The cluster's domain has all routes.
+    /// Returns whether a path is of the API. A domain with management has all routes.
     pub(crate) fn has_route(&self, path: &str, at_domain: bool) -> bool {
         path == health::PATH
             || (self.takes_grants || at_domain)

@@ -72,7 +72,7 @@ impl Domain {
             return;
         }
         let own = settings.as_ref().filter(|it| it.may_serve);
-        let page = own.and_then(|it| {
+        let page = own.filter(|it| !it.without_management).and_then(|it| {
             let relay = Relay::new(&self.identity, &voters).ok()?;
             let logins = it.has_login_provider.then(|| self.source.clone() as Arc<dyn Logins>);
             Some(
@@ -99,6 +99,12 @@ impl Domain {
     /// Returns the page if this node serves the domain, and the request goes there.
     pub(super) fn page_for(&self, headers: &HeaderMap) -> Option<Arc<Site>> {
         self.may_be_addressed(headers).then(|| self.served().page.clone())?
+    }
+
+    /// Returns whether this node serves the domain, with or without its page, to a request.
+    pub(super) fn serves(&self, headers: &HeaderMap) -> bool {
+        self.may_be_addressed(headers)
+            && self.served().settings.as_ref().is_some_and(|it| it.may_serve)
     }
 
     pub(super) fn certificate(&self) -> Option<Arc<CertifiedKey>> {

@@ -284,7 +284,8 @@ impl Entry {
         let exchange = Exchange(caller);
         let path = request.uri().path();
         let page = self.domain.page_for(request.headers());
-        let response = if self.api.has_route(path, page.is_some()) {
+        let is_chat_or_task = path.starts_with("/v1/") && self.domain.serves(request.headers());
+        let response = if is_chat_or_task || self.api.has_route(path, page.is_some()) {
             // Only a known caller keeps its connection when room is short.
             Box::pin(self.api.answer(request, page.is_some(), || exchange.0.note(true))).await
         } else if chat::is_asked(path) {

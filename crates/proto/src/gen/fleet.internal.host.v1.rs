@@ -9028,6 +9028,9 @@ pub struct GetSiteResponse {
     /// True if people can log in at a provider.
     #[prost(bool, tag = "5")]
     pub has_login_provider: bool,
+    /// See fleet.v1.Domain.
+    #[prost(bool, tag = "6")]
+    pub without_management: bool,
 }
 impl ::prost::Name for GetSiteResponse {
     const NAME: &'static str = "GetSiteResponse";
@@ -9118,6 +9121,9 @@ pub struct FinishLoginRequest {
     /// Name of the wanted grant; empty for the first that fits.
     #[prost(string, tag = "4")]
     pub grant: ::prost::alloc::string::String,
+    /// The error that the provider has sent in place of a code.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
 }
 impl ::prost::Name for FinishLoginRequest {
     const NAME: &'static str = "FinishLoginRequest";

@@ -1216,6 +1216,9 @@ pub struct SiteDomain {
     /// True if these settings ask for a new certificate.
     #[prost(bool, tag = "5")]
     pub renew: bool,
+    /// See fleet.v1.Domain. Since rules 12.
+    #[prost(bool, tag = "6")]
+    pub without_management: bool,
 }
 impl ::prost::Name for SiteDomain {
     const NAME: &'static str = "SiteDomain";

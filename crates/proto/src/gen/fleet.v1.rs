@@ -24135,9 +24135,13 @@ impl ::prost::Name for SetLoginProviderRequest {
     }
 }
 /// Response of DomainService.SetLoginProvider.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
-pub struct SetLoginProviderResponse {}
+pub struct SetLoginProviderResponse {
+    /// Settings with which logins will probably fail, in words.
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 impl ::prost::Name for SetLoginProviderResponse {
     const NAME: &'static str = "SetLoginProviderResponse";
     const PACKAGE: &'static str = "fleet.v1";
@@ -24166,6 +24170,10 @@ pub struct Domain {
     /// certificate's key, and see the tokens and secrets that visitors send.
     #[prost(string, repeated, tag = "4")]
     pub workers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If true, the name serves webhooks, web chats and the routes below /v1/, but no page, no MCP
+    /// and no calls of this API. A request with `renew` never switches this off.
+    #[prost(bool, tag = "5")]
+    pub without_management: bool,
 }
 impl ::prost::Name for Domain {
     const NAME: &'static str = "Domain";

@@ -43,7 +43,8 @@ fn the_encrypted_parts_keep_their_fields() {
 
     let it = SiteDomain::decode(&*unhex("0a01611201621a01632201042801")).unwrap();
     assert_eq!([it.host, it.acme_directory, it.acme_ca], ["a", "b", "c"]);
-    assert!(it.workers == [4] && it.renew);
+    assert!(it.workers == [4] && it.renew && !it.without_management);
+    assert!(SiteDomain::decode(&*unhex("3001")).unwrap().without_management);
     let bytes = unhex("0a01011201611a016222016328053006380740084809520164");
     let it = SiteCertificate::decode(&*bytes).unwrap();
     assert_eq!([it.pem, it.name, it.acme_directory, it.failure], ["a", "b", "c", "d"]);

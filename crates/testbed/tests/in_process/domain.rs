@@ -177,3 +177,33 @@ fn wrong_settings_name_their_field_and_a_failed_order_is_a_problem() {
             .await;
     });
 }
+
+#[test]
+fn a_domain_without_management_serves_guests_and_no_admin() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        let request = agent_request("f/a", |it| it.public_paths = [("/x".into(), 0)].into());
+        bed.agents().create_agent(request).await.unwrap();
+        bed.wait_ready("f/a").await;
+        let port = Server::start(|_| Response::new(String::new())).await;
+        bed.serve_port("f/a", 0, &port);
+        set(bed, |_| ()).await.unwrap();
+        await_page(bed, 1, 200).await;
+        set(bed, |it| it.without_management = true).await.unwrap();
+        await_page(bed, 1, 404).await;
+        let visitor = browser(bed, 1);
+        for path in ["/login", "/oidc/start", "/call/AgentService/StopAgent"] {
+            assert_eq!(visitor.post(path, &json!({})).await.status, 404, "{path}");
+        }
+        assert_eq!(visitor.get("/a/f/a/x").await.status, 200);
+
+        let mut domains = DomainServiceClient::new(bed.admin());
+        let acme_directory = format!("https://{}", bed.node(1).public.address());
+        let domain =
+            Some(Domain { host: "bots.test".into(), acme_directory, ..Default::default() });
+        let of_old_client = v1::SetDomainRequest { domain, renew: true, ..Default::default() };
+        domains.set_domain(of_old_client).await.unwrap();
+        let shown = domains.get_domain(v1::GetDomainRequest {}).await.unwrap().into_inner();
+        assert!(shown.domain.unwrap().without_management);
+    });
+}
