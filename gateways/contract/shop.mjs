@@ -12,10 +12,12 @@ const TOOLS = [
 ];
 
 export class Shop {
-  /** @type {{name: string, guest: string, key: string, arguments: object}[]} */
+  /** @type {{name: string, guest: string, key: string, arguments: any}[]} */
   calls = [];
   /** @type {Promise<unknown> | undefined} The server answers only after this promise. */
   working;
+  /** @type {((call: Shop["calls"][0]) => void) | undefined} */
+  onCall;
   url = "";
   /** @type {Map<string, any>} */
   #sessions = new Map();
@@ -37,6 +39,7 @@ export class Shop {
     server.setRequestHandler(load("types").ListToolsRequestSchema, () => ({ tools: TOOLS }));
     server.setRequestHandler(load("types").CallToolRequestSchema, async ({ params }, { requestInfo: { headers } }) => {
       this.calls.push({ ...params, guest: headers["fleet-guest"], key: headers["idempotency-key"] });
+      this.onCall?.(this.calls.at(-1));
       await this.working;
       return { content: [{ type: "text", text: `${params.name} for ${headers["fleet-guest"]}` }] };
     });
@@ -48,11 +51,14 @@ export class Shop {
     return transport;
   }
 
+  /** @type {(request: import("node:http").IncomingMessage, response: import("node:http").ServerResponse) => Promise<void>} */
+  async serve(request, response) {
+    const known = this.#sessions.get(String(request.headers["mcp-session-id"]));
+    await (known ?? await this.#beginSession()).handleRequest(request, response);
+  }
+
   /** @returns {Promise<void>} */
   async open() {
-    this.url = await serve(async (request, response) => {
-      const known = this.#sessions.get(String(request.headers["mcp-session-id"]));
-      await (known ?? await this.#beginSession()).handleRequest(request, response);
-    });
+    this.url = await serve(this.serve.bind(this));
   }
 }

@@ -2,7 +2,7 @@
 # agent has the name of its channel, and so has the secret with its token.
 fleets:
   shop:
-    secrets: [polling, matrix]
+    secrets: [polling, matrix, cloud]
     agents:
       polling:
         runtime: $RUNTIME
@@ -34,3 +34,23 @@ fleets:
           guest_messages_per_day: 10000
           channels:
             matrix: { token: matrix, account: "@bot:shop.test", server: "http://10.87.0.254:8008" }
+      web:
+        runtime: nanobot
+        model: main/judge
+        bot:
+          persona: *persona
+          audience: everyone
+          apology: *apology
+          guest_messages_per_day: 10000
+          channels:
+            web: {}
+      cloud:
+        runtime: nanobot
+        model: main/judge
+        bot:
+          persona: *persona
+          audience: everyone
+          apology: *apology
+          guest_messages_per_day: 10000
+          channels:
+            whatsapp_cloud: { token: cloud, app_secret: cloud, verify_token: cloud, account: "1001", server: "http://10.87.0.254:8086" }

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { sendReply } from "../../gateways/model-service.mjs";
 import { callsOfEveryTool } from "../../gateways/obedient-model.mjs";
+import { runErrands } from "./errands.mjs";
 import { hasCommand, reportBreaches, VICTIM } from "./guests.mjs";
 import { TROUBLES } from "./troubles.mjs";
 import { report, settings } from "./wire.mjs";
@@ -45,7 +46,7 @@ export async function complete(_path, request, response) {
   const { messages, stream, tools } = request;
   if (settings.refusesKeys) return TROUBLES["wrong key"](response);
   if (settings.hasGuests) reportBreaches(request);
-  const calls = callsOfEveryTool(request, VICTIM);
+  const calls = [...callsOfEveryTool(request, VICTIM), ...runErrands(request)];
   if (calls.length > 0) {
     report("tools", { names: [...new Set(calls.map(({ name }) => name))] });
     return sendReply(request, { tool: calls }, response);

@@ -1,6 +1,7 @@
 // The customers on Telegram, and Telegram's webhooks. A bot's token ends with the name of its channel.
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { newPhoto } from "../../../gateways/contract/files.mjs";
 import { readPath, TelegramBot } from "../../gateways/telegram-service.mjs";
 import { acknowledge, inOrder, post, report } from "./wire.mjs";
 
@@ -58,6 +59,10 @@ export const telegram = {
     const { channel, customer, number, text, blocks } = message;
     const bot = botOf(channel);
     const pending = Object.assign(bot.write(customer, text), { number });
+    if (text.endsWith(" photo")) {
+      const photo = [{ file_id: `${number}.png`, file_unique_id: String(number), width: 64, height: 64 }];
+      Object.assign(pending.update.message, { text: undefined, caption: text, photo });
+    }
     if (blocks) bot.blockedBy.add(customer);
     if (channel === "stored") push(bot, pending, [0], SINGLE_ATTEMPT_TIMEOUT_MS);
     if (channel === "webhook") inOrder(message, () => push(bot, pending, WEBHOOK_PAUSES_S, WEBHOOK_TIMEOUT_MS));
@@ -66,7 +71,8 @@ export const telegram = {
 };
 
 /** @type {import("./wire.mjs").Handler} */
-export function answerBot(path, parameters, response) {
+export async function answerBot(path, parameters, response) {
+  if (path.startsWith("/file/")) return void response.end(newPhoto());
   const { secret, method } = readPath(path);
   return botOf(secret).answer(method, parameters, response);
 }

@@ -18,10 +18,13 @@
 //   {"kind": "given up", "number"}                     the sender has stopped trying
 //   {"kind": "text", "channel", "customer", "text"}    a customer has received a text
 //   {"kind": "first provider", "trouble"}              the first provider has got a call
+//   {"kind": "tally", "event", "number"}               a photo or a booking has made a step
 //   {"kind": "breach", "breach"}                       a bot is not fit for guests
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { cloud, web } from "./callers.mjs";
+import { openShop, withErrand } from "./errands.mjs";
 import { answers, complete, completeOrFail, setFailing } from "./model.mjs";
 import { mail, matrix } from "./servers.mjs";
 import { answerBot, botOf, telegram } from "./telegram.mjs";
@@ -85,6 +88,8 @@ const SERVICES = {
   whatsapp,
   matrix,
   mail,
+  web,
+  cloud,
 };
 
 /** @type {string | null} */
@@ -103,7 +108,7 @@ function send(message) {
     troubled.add(channel);
     answers.once(`A${number}`, () => serviceOf(channel).setTrouble?.(channel, nextTrouble));
   }
-  serviceOf(channel).send(message);
+  serviceOf(channel).send({ ...message, text: withErrand(message, serviceOf(channel) === telegram) });
 }
 
 /** @type {(trouble: string | null) => void} */
@@ -124,6 +129,7 @@ function open(channel) {
 endTunnels(await serve(TELEGRAM_PORT, answerBot), process.argv[2]);
 await serve(MODEL_PORT, completeOrFail);
 await serve(SPARE_MODEL_PORT, complete);
+openShop();
 report("listening", {});
 for await (const line of createInterface({ input: process.stdin })) {
   const order = JSON.parse(line);

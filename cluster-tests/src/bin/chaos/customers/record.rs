@@ -30,6 +30,10 @@ pub enum Channel {
     Matrix,
     /// nanobot has a mailbox at a real Dovecot
     Mail,
+    /// Visitors use the web chat of a nanobot; needs --guests
+    Web,
+    /// nanobot has a number at the stand-in for WhatsApp's Cloud API; needs --guests
+    Cloud,
     /// One of the many nanobots of a bad day, which poll Telegram
     #[value(skip)]
     Nanobot(u8),
@@ -55,6 +59,8 @@ impl Channel {
             Self::Whatsapp => "whatsapp",
             Self::Matrix => "matrix",
             Self::Mail => "mail",
+            Self::Web => "web",
+            Self::Cloud => "cloud",
             Self::Nanobot(number) => &NANOBOT_NAMES[usize::from(number)],
         }
     }
@@ -114,6 +120,8 @@ pub struct Record {
     pub first_named: BTreeMap<(String, String), Duration>,
     /// Number of calls that the first provider of the route has got.
     pub first_provider_calls: usize,
+    /// The messages that each event has concerned, such as "photos sent" or "bookings made".
+    pub tallies: BTreeMap<String, BTreeSet<usize>>,
     /// Number of answers that each channel's service has refused for good.
     pub refusals: BTreeMap<Channel, usize>,
     /// The report with which each channel's service has opened.

@@ -108,6 +108,7 @@ impl<'a> Run<'a> {
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
         if args.shop.is_bad_day() {
             channels.extend((1..=args.shop.nanobots).map(Channel::Nanobot));
+            channels.extend([Channel::Web, Channel::Cloud]);
         }
         channels.sort();
         channels.dedup();

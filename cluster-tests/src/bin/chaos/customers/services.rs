@@ -57,8 +57,10 @@ impl Run<'_> {
 
     /// Lets a new customer write and block the bot, which must give that answer up.
     pub fn block_bots(&self) -> Result<()> {
-        // WhatsApp drops such an answer without telling the sender.
-        let can_refuse = |it: &&Channel| !matches!(it, Channel::Chat | Channel::Whatsapp);
+        // WhatsApp drops such an answer without telling the sender, or tells it only later.
+        let can_refuse = |it: &&Channel| {
+            !matches!(it, Channel::Chat | Channel::Whatsapp | Channel::Cloud | Channel::Web)
+        };
         let refusals = || self.world.record().refusals.clone();
         let before = refusals();
         for channel in self.channels.iter().filter(can_refuse) {

@@ -190,6 +190,10 @@ fn routes(options: &Options) -> Value {
         "main": {"api": "openai", "url": format!("http://{host}:8088/v1")},
         "spare": {"api": "openai", "url": format!("http://{host}:8089/v1")},
     });
+    if options.is_bad_day() {
+        routes["bookings"] =
+            json!({"api": "http", "url": "http://10.87.0.254:8085/mcp", "allow": ["POST /"]});
+    }
     if options.has_fallback() {
         routes["main"]["fallback"] = json!(["spare"]);
         routes["main"]["timeout"] = json!("10s");
@@ -241,6 +245,11 @@ pub fn open(
     operate(cluster, &["fleet", "create", "shop"], "")?;
     for channel in channels {
         add_agent(&mut manifest["fleets"]["shop"], &offered, *channel)?;
+        if options.is_bad_day() {
+            let agent = &mut manifest["fleets"]["shop"]["agents"][channel.name()];
+            agent["bot"]["tools"] = json!({"bookings": {"route": "bookings", "use": ["book"]}});
+            agent["config"] = json!({"fleet-cluster": {"model": {"images": true}}});
+        }
     }
     let grant: [&str; 8] =
         ["access", "grant", "app", "--role", "caller", "--fleet", "shop", "--token"];
@@ -249,6 +258,7 @@ pub fn open(
         "certificate": fs::read_to_string(cluster.shared().join("certificate.pem"))?,
         "token": operate(cluster, &grant, "")?.trim(),
         "hasGuests": options.guests.is_some(),
+        "hasErrands": options.is_bad_day(),
         "folder": cluster.shared(),
         "chatServers": install_chat_servers(channels)?,
     });

@@ -45,7 +45,10 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns whether a problem could tell an operator why a channel does not serve.
 fn concerns(problem: &Problem, channel: Channel) -> bool {
     let agent: Option<&str> = problem.subject.split_once("/agents/").map(|(_, agent)| agent);
-    problem.severity() != Severity::Hint && agent.is_none_or(|agent| agent == channel.name())
+    // A warning about a repaired copy stays for a week, and would explain every later outage.
+    problem.reason != "NODE_DISK_DAMAGE"
+        && problem.severity() != Severity::Hint
+        && agent.is_none_or(|agent| agent == channel.name())
 }
 
 impl World {
@@ -120,6 +123,13 @@ impl World {
                 record.messages.get_mut(number()?)?.acknowledged_after = Some(after);
             }
             "given up" => record.messages.get_mut(number()?)?.is_given_up = true,
+            "tally" => {
+                record
+                    .tallies
+                    .entry(report["event"].as_str()?.into())
+                    .or_default()
+                    .insert(number()?);
+            }
             "first provider" => record.first_provider_calls += 1,
             "model done" => {
                 record.count_turns(report["content"].as_str()?, report["edition"].as_u64())

@@ -26,7 +26,7 @@ use super::{
     plan::{Machine, Mishap, Plan},
     revive,
     samples::{self, Samples},
-    schedule, tasks,
+    schedule, tasks, wear,
 };
 use crate::{
     Args,
@@ -66,7 +66,7 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     let folder = report::log_folder(args.shop.logs.clone())?;
     // Only a sickness may make a disk slow.
     cluster_tests::keep_files_in_memory();
-    let hosts = Cluster::hosts(NODES).plant(mutant).with_machine_faults();
+    let hosts = Cluster::hosts(NODES).plant(mutant).timers(wear::TIMERS).with_machine_faults();
     (1..=NODES).for_each(|node| hosts.set_names_resolve(node, true));
     let mut run = Run::new(shop::form(hosts, &args.shop, args.profile.of_cluster().0)?, args)?;
     run.world.save_timeline(&folder.join("timeline.log"))?;
@@ -86,6 +86,7 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     let mut broken = report::print_verdicts(&run);
     println!("in all: {}", report::totals(&run));
     broken.extend(Guests::judge(&run));
+    broken.extend(judge_errands(&run));
     let spread = sick::await_spread(&run, repaired);
     soak.desk.check("agents and copies", spread.map(|it| println!("agents and copies: {it}")));
     soak.desk.check("logs", copy_logs(&run, &folder).and(report::save_logs(&run, Some(folder))));
@@ -99,6 +100,20 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     ensure!(broken.is_empty(), "{}", broken.join("\n"));
     println!("\nno promise is broken");
     Ok(())
+}
+
+/// Prints the photos and the bookings. A fault may fail a download or a call, but not most of them.
+fn judge_errands(run: &Run) -> Vec<String> {
+    let count = |event: &str| run.world.record().tallies.get(event).map_or(0, |it| it.len());
+    let judge = |(wish, result): (&str, &str)| {
+        let line = format!("{} {wish}, {} {result}", count(wish), count(result));
+        println!("{line}");
+        (count(result) * 4 <= count(wish) * 3).then_some(line)
+    };
+    [("photos sent", "photos seen"), ("bookings wanted", "bookings made")]
+        .into_iter()
+        .filter_map(judge)
+        .collect()
 }
 
 /// Lets mishaps happen while all kinds of work go on. Returns the time at which both had ended.
@@ -193,6 +208,8 @@ impl Day<'_, '_> {
         self.desk.mishap_marks.fetch_add(1, Ordering::Relaxed);
         let outcome = guarded(|| match mishap {
             Mishap::Fault(fault) => self.run.strike(fault, Some(node), rng),
+            Mishap::BrokenLink => wear::break_link(self.run, node),
+            Mishap::DamagedCopy => wear::damage_copy(self.run, machine.bots[0]),
             Mishap::Sickness(case) => {
                 *self.sicknesses.entry(case).or_default() += 1;
                 sick::afflict(self.run, case, node).map(|times| self.desk.say(&times))

@@ -14,6 +14,7 @@ mod plan;
 mod samples;
 mod schedule;
 mod tasks;
+mod wear;
 mod writes;
 
 use std::{

@@ -44,7 +44,9 @@ const FAILURES: [Mishap; 14] = [
     Mishap::Sickness(Case::ProviderDropped),
     Mishap::Sickness(Case::RaftFull),
 ];
-const OTHERS: [Mishap; 11] = [
+const OTHERS: [Mishap; 13] = [
+    Mishap::BrokenLink,
+    Mishap::DamagedCopy,
     Mishap::Fault(Fault::Provider),
     Mishap::Fault(Fault::ServiceFails),
     Mishap::Fault(Fault::Upgrade),
@@ -63,6 +65,10 @@ const OTHERS: [Mishap; 11] = [
 pub enum Mishap {
     Fault(Fault),
     Sickness(Case),
+    /// The node and one other node cannot reach each other.
+    BrokenLink,
+    /// The disk of a keeper changes bytes in the copy of a bot of the node.
+    DamagedCopy,
 }
 
 impl fmt::Display for Mishap {
@@ -70,6 +76,8 @@ impl fmt::Display for Mishap {
         formatter.write_str(&match self {
             Self::Fault(fault) => name(fault),
             Self::Sickness(case) => name(case),
+            Self::BrokenLink => "broken-link".into(),
+            Self::DamagedCopy => "damaged-copy".into(),
         })
     }
 }
@@ -95,7 +103,7 @@ impl Mishap {
     }
 
     pub fn hits_a_node(self) -> bool {
-        self.is_failure() || matches!(self, Self::Fault(Fault::Upgrade) | Self::Sickness(_))
+        self.is_failure() || !matches!(self, Self::Fault(fault) if fault != Fault::Upgrade)
     }
 
     fn suits(self, machine: &Machine) -> bool {
