@@ -10,6 +10,7 @@ mod targets {
     pub mod address;
     pub mod archive;
     pub mod bot;
+    pub mod document;
     pub mod history;
     pub mod json;
     pub mod manifest;
@@ -21,7 +22,8 @@ mod targets {
 use std::sync::LazyLock;
 
 use input::Input;
-// The modules of the runner find each other at the root of their crate.
+// The included modules find each other at the root of their crate.
+use targets::document::{passages, tables, word};
 use targets::output::{board, events, output, process, progress, spool};
 
 /// Panics if a parser breaks a property. Returns none for an input that the parser refuses.
@@ -33,6 +35,7 @@ static CHECKS: LazyLock<&[Check]> =
         Ok("address") => targets::address::CHECKS,
         Ok("archive") => targets::archive::CHECKS,
         Ok("bot") => targets::bot::CHECKS,
+        Ok("document") => targets::document::CHECKS,
         Ok("history") => targets::history::CHECKS,
         Ok("json") => targets::json::CHECKS,
         Ok("manifest") => targets::manifest::CHECKS,

@@ -10,6 +10,8 @@ mod faults;
 mod figures;
 #[path = "../../../crates/ingress/src/models/formats.rs"]
 mod formats;
+#[path = "../../../crates/ingress/src/models/history.rs"]
+mod history;
 #[path = "../../../crates/ingress/src/models/mask.rs"]
 mod mask;
 #[path = "../../../crates/ingress/src/models/request.rs"]
@@ -38,6 +40,7 @@ pub const CHECKS: &[Check] = &[
     model_agrees_with_serde,
     form_changes_only_its_model,
     call_stays_below_its_base,
+    history_keeps_its_last_message,
 ];
 
 /// The second key overlaps itself and the first key.
@@ -123,5 +126,18 @@ fn call_stays_below_its_base(input: &Input) -> Option<()> {
     assert!(below.split('/').all(|it| !["", ".", ".."].contains(&it)), "{address}");
     let uri: Uri = (address + &formats::query(&head.uri, &BTreeMap::new())).parse().expect("a URL");
     assert_eq!(formats::shown_keys(&formats::request_headers(&head), &uri).next(), None);
+    Some(())
+}
+
+fn history_keeps_its_last_message(input: &Input) -> Option<()> {
+    let mut history = history::History::read(&input.bytes)?;
+    let last = |history: &history::History| {
+        let request: Value = serde_json::from_slice(&history.body()).expect("JSON");
+        ["messages", "input", "contents"].map(|key| request[key].as_array()?.last().cloned())
+    };
+    let before = last(&history);
+    history.limit(1 + 20 * input.variant as u64);
+    assert!((0..5).any(|_| !history.shorten()), "the repeats have no end");
+    assert_eq!(last(&history), before);
     Some(())
 }
