@@ -124,8 +124,7 @@ pub(crate) fn measure_failover(runtime: &'static str, count: u32) -> Result<Vec<
     (0..3).try_for_each(|_| bots.ask(&all).map(drop))?;
     let memory = mean(bots, &all, private_megabytes)?;
     // The last answers must reach the copies, because the bots would repeat these turns otherwise.
-    thread::sleep(IDLE / 8);
-    bots.cluster.ok(&["node", "may-stop", "n1", "--wait", "2m"]);
+    thread::sleep(IDLE / 4);
     let wait = median(lose(bots, 1, &all)?);
     Ok(vec![
         (
