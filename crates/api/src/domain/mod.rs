@@ -28,7 +28,7 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::api::timestamp,
-    error::status,
+    error::{invalid_field, status},
     storage::{SiteCertificate, SiteDomain, SiteProvider},
     v1::{
         Domain, GetDomainRequest, GetDomainResponse, LoginProvider, SetDomainRequest,
@@ -114,10 +114,22 @@ impl DomainService for Api {
         let request = request.into_inner();
         let mut domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
         if let Some(domain) = &mut domain {
-            // An older command line renews with only those settings that it knows.
-            let present =
-                self.raft.read(|state| self.certification(state)).filter(|_| request.renew);
-            domain.without_management |= present.is_some_and(|it| it.domain.without_management);
+            // An older client cannot state this setting, and must not open management unasked.
+            let present = self.raft.read(|state| self.certification(state));
+            if present.is_some_and(|it| it.domain.without_management) && !domain.without_management
+            {
+                if !request.renew && !self.is_done(&request.request_id, &request).await? {
+                    let why = "the domain has no management: add --no-management to keep it so, \
+                               or run `fleet-cluster domain clear` first to open management";
+                    return Err(invalid_field(
+                        "DOMAIN_INVALID",
+                        "domain.without_management",
+                        "false",
+                        why,
+                    ));
+                }
+                domain.without_management = true;
+            }
             if domain.without_management {
                 self.check_node_rules(RULES_OF_CLOSED_DOMAINS)?;
             }
@@ -156,7 +168,7 @@ impl DomainService for Api {
             warnings.extend(oidc::unknown_scopes(provider, &oidc::discover(provider).await?));
             if self.raft.read(|state| self.domain_host(state)).is_none() {
                 warnings
-                    .push("the domain has no page: set it again without --no-management".into());
+                    .push("the domain has no page: clear it, and set it with management".into());
             }
         }
         let set = self.set_part(SitePart::Provider, provider.as_ref());

@@ -21,7 +21,7 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 10] = [
+const HARMLESS: [&str; 11] = [
     // The server keeps the value if the field is absent.
     "fleet.v1.BackupCredentials.s3_ca",
     // An absent setting keeps its value.
@@ -30,6 +30,9 @@ const HARMLESS: [&str; 10] = [
     "fleet.v1.Compatibility.trials_ignore_chats",
     "fleet.v1.Compatibility.updates_clear_fields",
     "fleet.v1.Compatibility.webhooks_pass_errors",
+    // The server refuses a request that would switch this off.
+    "fleet.v1.Domain.without_management",
+    // An absent setting keeps its value.
     "fleet.v1.MovePolicy.heal",
     "fleet.v1.MovePolicy.retry_parked",
     // Options of the call, which no secret stores.

@@ -191,6 +191,8 @@ fn a_domain_without_management_serves_guests_and_no_admin() {
         await_page(bed, 1, 200).await;
         set(bed, |it| it.without_management = true).await.unwrap();
         await_page(bed, 1, 404).await;
+        let refusal = set(bed, |_| ()).await.unwrap_err();
+        assert_eq!(metadata(&refusal, "field").unwrap(), "domain.without_management");
         let visitor = browser(bed, 1);
         for path in ["/login", "/oidc/start", "/call/AgentService/StopAgent"] {
             assert_eq!(visitor.post(path, &json!({})).await.status, 404, "{path}");
