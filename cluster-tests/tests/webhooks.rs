@@ -66,7 +66,8 @@ open(sys.argv[4], 'w').write(f'{answer.status} {headers} {answer.read()}')
 
 /// Creates a cluster whose nodes receive webhooks, and an agent with public paths.
 fn with_agent(hosts: u32, profile: &str) -> (Cluster, PathBuf) {
-    let cluster = Cluster::hosts(hosts).timers("certificate_pause_ms = 100");
+    let cluster =
+        Cluster::hosts(hosts).timers("certificate_pause_ms = 100, port_check_pause_ms = 1000");
     let shared = cluster.shared();
     let made =
         rcgen::generate_simple_self_signed(["example.com".to_owned()]).expect("a certificate");
@@ -378,6 +379,12 @@ fn the_entry_survives_idle_callers_and_reports_its_certificate() {
             (said.code == 6 && said.out.contains(words) && said.out.contains(reason)).then_some(())
         });
     };
+    let set_domain = |name: &str| cluster.cli(&["domain", "set", name, "--own-certificate"]);
+    let unserved = set_domain("bots.example.com");
+    assert!(unserved.code == 1 && unserved.err.contains("for bots.example.com"), "{unserved:?}");
+    await_problem(&cluster, "certificate for bots.example.com", "DOMAIN_DOWN");
+    assert_eq!(set_domain("Example.com:8443").code, 0);
+    assert!(!cluster.cli(&["status"]).out.contains("DOMAIN_DOWN"));
     fs::remove_file(shared.join("certificate.pem")).unwrap();
     await_problem(&cluster, "files are unusable", "WEBHOOK_CERTIFICATE_ENDS");
     let checked = cluster.on(1, &["run", "--check-config"], "");
@@ -387,8 +394,10 @@ fn the_entry_survives_idle_callers_and_reports_its_certificate() {
     await_problem(&cluster, "no webhooks are received: cannot use", "WEBHOOKS_DOWN");
     write(2000, 2001);
     await_problem(&cluster, "the certificate expired on", "WEBHOOKS_DOWN");
+    await_problem(&cluster, "certificate for example.com", "DOMAIN_DOWN");
     write(2000, 2999);
     until(20, "no problem", || (!cluster.cli(&["status"]).out.contains("WEBHOOK")).then_some(()));
+    assert!(!cluster.ok(&["domain", "get"]).contains("failure"));
     cluster.wait_ready_anywhere("f/hook", 30);
     let answer = shared.join("answer");
     let args = ["-c", ONE, "127.0.0.1:8443", "/a/f/hook/in/x", "2", answer.to_str().unwrap()];

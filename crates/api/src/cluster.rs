@@ -112,7 +112,10 @@ impl Api {
             .chain(super::status::disk_problems::of_nodes(state, &self.copies))
             .chain(super::status::disk_problems::of_damaged_disks(state, &self.copies))
             .chain(problems::of_grants(state, now))
-            .chain(crate::status::domain_problems::find(&self.show_domain(state), now))
+            .chain(crate::status::domain_problems::find(
+                &self.show_domain(state, &links.certified),
+                now,
+            ))
             .chain(
                 self.deliveries
                     .failures(state)

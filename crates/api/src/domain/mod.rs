@@ -5,6 +5,7 @@
 //!
 //! - `parse.rs` checks the settings.
 //! - `schedule.rs` decides when a certificate is due, and `acme.rs` orders it.
+//! - `own_certificates.rs` checks the nodes if they bring the certificate.
 //! - `oidc.rs` asks the provider who a person is, and `people.rs` finds the person's grant.
 //! - `nodes.rs` answers the nodes that serve the domain.
 //! - `fetch.rs` sends the requests of both libraries.
@@ -13,6 +14,7 @@ mod acme;
 mod fetch;
 mod nodes;
 mod oidc;
+mod own_certificates;
 mod parse;
 pub(crate) mod people;
 mod schedule;
@@ -42,7 +44,7 @@ use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::acme::keep_certified;
-use self::schedule::Certification;
+use self::{own_certificates::Certified, schedule::Certification};
 use crate::Api;
 
 /// The facts that only the present leader needs.
@@ -82,7 +84,7 @@ impl Api {
         Some(Certification { domain, revision: revision.0, certificate })
     }
 
-    pub(crate) fn show_domain(&self, state: &State) -> GetDomainResponse {
+    pub(crate) fn show_domain(&self, state: &State, certified: &Certified) -> GetDomainResponse {
         let provider = self.open_part(state, SitePart::Provider);
         let login_provider = provider.map(|(it, _)| show_provider(it));
         let Some(known) = self.certification(state) else {
@@ -94,12 +96,14 @@ impl Api {
         let workers = workers.into_iter().filter_map(name).collect();
         let next = known.next_order_ms().map(Timestamp);
         let ordering = next.is_some_and(|it| it <= clock::now());
+        let of_order = (known.failures() > 0).then(|| known.certificate.failure.clone());
+        let failure = of_order.or_else(|| own_certificates::failure(state, &known, certified));
         GetDomainResponse {
             domain: Some(Domain { host, acme_directory, acme_ca, workers, without_management }),
             expire_time: known.issued().map(|it| timestamp(Timestamp(it.ends_ms))),
             next_order_time: next.filter(|_| !ordering).map(timestamp),
             ordering,
-            failure: if known.failures() > 0 { known.certificate.failure } else { String::new() },
+            failure: failure.unwrap_or_default(),
             login_provider,
         }
     }
@@ -145,7 +149,8 @@ impl DomainService for Api {
         &self,
         _: Request<GetDomainRequest>,
     ) -> Result<Response<GetDomainResponse>, Status> {
-        self.read(|state| self.show_domain(state)).await.map(Response::new)
+        let certified = self.ask_for_certificates().await;
+        self.read(|state| self.show_domain(state, &certified)).await.map(Response::new)
     }
 
     async fn set_login_provider(

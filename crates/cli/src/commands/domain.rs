@@ -157,7 +157,12 @@ async fn await_order(client: &Client, wait: Wait) -> Result<()> {
         return Ok(());
     }
     let look = || async {
-        let GetDomainResponse { ordering, failure, .. } = get(client).await?;
+        let GetDomainResponse { domain, ordering, failure, .. } = get(client).await?;
+        ensure!(
+            failure.is_empty() || domain.is_some_and(|it| !it.acme_directory.is_empty()),
+            "the domain is set, but {failure}. Name the files of such a certificate in config.toml, \
+             and restart that daemon; `fleet-cluster domain get` checks again"
+        );
         ensure!(
             failure.is_empty(),
             "the order has failed: {failure}. Check that port 443 of each address of the name leads \
@@ -200,7 +205,6 @@ pub async fn run(global: &Global, command: Domain) -> Result<ExitCode> {
             no_management,
             wait,
         }) => {
-            let health = format!("https://{host}/health");
             let acme_directory = if own_certificate { String::new() } else { acme };
             let domain = v1::Domain {
                 host,
@@ -210,12 +214,6 @@ pub async fn run(global: &Global, command: Domain) -> Result<ExitCode> {
                 without_management: no_management,
             };
             set(&client, Some(domain), false).await?;
-            if own_certificate {
-                eprintln!(
-                    "warning: the cluster does not check that a node has a certificate for this \
-                     name in [webhooks]: try `curl {health}`"
-                );
-            }
             await_order(&client, wait).await?;
         }
         Domain::Renew { wait } => {

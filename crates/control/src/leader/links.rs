@@ -60,6 +60,8 @@ pub struct Findings {
     pub usual_clock: Option<NodeId>,
     /// Nodes whose clocks are so wrong that they refuse certificates.
     pub refusing: BTreeSet<NodeId>,
+    /// DNS names that nodes serve with their own certificates, for each node that has said so.
+    pub certified: BTreeMap<NodeId, Vec<String>>,
     /// The node that has asked; none until two rounds agree, or a round finds nothing.
     pub(super) leader: Option<NodeId>,
 }
@@ -161,7 +163,8 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
     let mut clocks = Vec::new();
     for (from, tried) in pairs(members) {
         match reactions.get(&from.id) {
-            Some(Reaction::Tried { blocked, ahead_ms, .. }) => {
+            Some(Reaction::Tried { blocked, ahead_ms, certified, .. }) => {
+                findings.certified.extend(certified.clone().map(|names| (from.id, names)));
                 clocks.push((*ahead_ms, from.id));
                 let is_cut = |to: &Member| {
                     reached.contains(&to.id) && blocked.contains_key(&to.address.peer)
@@ -272,7 +275,12 @@ mod tests {
 
     fn tried(blocked: &[&str], ahead_ms: i64) -> Reaction {
         let blocked = blocked.iter().map(|at| ((*at).to_owned(), "no answer".to_owned()));
-        Reaction::Tried { name: String::new(), blocked: blocked.collect(), ahead_ms }
+        Reaction::Tried {
+            name: String::new(),
+            blocked: blocked.collect(),
+            ahead_ms,
+            certified: None,
+        }
     }
 
     fn judged(reactions: [Reaction; 3]) -> Findings {

@@ -97,6 +97,8 @@ pub enum Reaction {
         blocked: Blocked,
         /// Milliseconds by which the node's clock is ahead of this machine's clock.
         ahead_ms: i64,
+        /// DNS names that the node serves with its own certificate; none if it does not say.
+        certified: Option<Vec<String>>,
     },
     /// The daemon runs, but its release cannot try ports.
     TooOld,
@@ -118,6 +120,7 @@ async fn ask_at(identity: &Identity, node: NodeId, at: &str, ports: &[String]) -
             name: answer.node_display_name,
             blocked: answer.blocked,
             ahead_ms: ahead_ms(Timestamp(answer.time_ms), sent, clock::now()),
+            certified: answer.own_certificate.map(|it| it.names),
         },
         // The API listener of an earlier release allows only operators to call unknown methods.
         Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {

@@ -15,6 +15,7 @@ use tokio_rustls::rustls::{
     server::ResolvesServerCert,
     sign::CertifiedKey,
 };
+use x509_parser::extensions::GeneralName;
 
 const DAY_S: i64 = 24 * 3_600;
 /// Time before the end of a certificate from which on `status` warns, in seconds. A certificate for
@@ -69,6 +70,18 @@ pub fn check(settings: &Webhooks) -> Result<()> {
 impl Certificate {
     pub(super) fn current(&self) -> Option<Arc<CertifiedKey>> {
         self.current.read().expect("no holder panics").clone()
+    }
+
+    /// Returns the DNS names of the certificate in use, if it is valid now.
+    pub(super) fn valid_names(&self) -> Option<Vec<String>> {
+        let current = self.current().filter(|it| check_dates(it, Path::new("")).is_ok())?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(current.cert.first()?).ok()?;
+        let all = &parsed.subject_alternative_name().ok()??.value.general_names;
+        let names = all.iter().filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+            _ => None,
+        });
+        Some(names.collect())
     }
 
     /// Reads the files again, and returns the problem that remains, in words.

@@ -7,7 +7,10 @@ use std::{
 
 use fleet_client::{Identity, Relay, silence::KnownNodes};
 use fleet_page::{Logins, Site};
-use fleet_proto::{host::GetSiteResponse, v1::Member};
+use fleet_proto::{
+    host::{GetSiteResponse, OwnCertificate},
+    v1::Member,
+};
 use http::{HeaderMap, header::HOST};
 use tokio::{
     sync::{Mutex, watch},
@@ -42,6 +45,8 @@ struct Served {
 /// The domain on this node.
 pub struct Domain {
     pub(super) source: Arc<dyn DomainSource>,
+    /// Tells the leader which names this node can serve without the cluster's certificate.
+    pub(super) own_certificate: watch::Sender<Option<OwnCertificate>>,
     identity: Identity,
     served: RwLock<Served>,
     challenge: Mutex<Option<(Instant, Option<Arc<CertifiedKey>>)>>,
@@ -57,8 +62,18 @@ fn name_of(host: &str) -> &str {
 
 impl Domain {
     /// Creates the domain of the node with this identity.
-    pub fn new(source: Arc<dyn DomainSource>, identity: Identity) -> Self {
-        Self { source, identity, served: RwLock::default(), challenge: Mutex::default() }
+    pub fn new(
+        source: Arc<dyn DomainSource>,
+        identity: Identity,
+        own_certificate: watch::Sender<Option<OwnCertificate>>,
+    ) -> Self {
+        Self {
+            source,
+            own_certificate,
+            identity,
+            served: RwLock::default(),
+            challenge: Mutex::default(),
+        }
     }
 
     fn served(&self) -> RwLockReadGuard<'_, Served> {

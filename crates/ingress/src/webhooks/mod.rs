@@ -36,7 +36,11 @@ use std::{
 
 use anyhow::{Context, Result};
 use fleet_client::callers::{Caller, Callers};
-use fleet_proto::{host::GetSiteResponse, node_report::WEBHOOKS_DOWN, v1::Member};
+use fleet_proto::{
+    host::{GetSiteResponse, OwnCertificate},
+    node_report::WEBHOOKS_DOWN,
+    v1::Member,
+};
 use fleet_runtime::Webhooks;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -156,6 +160,9 @@ impl Listener {
         {
             problem = Some(format!("{WEBHOOKS_DOWN}: {error:#}"));
         }
+        let names = self.bound.as_ref().and_then(|_| self.certificate.valid_names());
+        let own = OwnCertificate { names: names.unwrap_or_default() };
+        self.answering.domain.own_certificate.send_replace(Some(own));
         if *self.problem.borrow() != problem {
             match &problem {
                 Some(problem) => tracing::warn!("{problem}"),

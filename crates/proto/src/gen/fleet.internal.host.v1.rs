@@ -7870,6 +7870,9 @@ pub struct TryPortsResponse {
     /// Name that the operator gave the node.
     #[prost(string, tag = "3")]
     pub node_display_name: ::prost::alloc::string::String,
+    /// Absent while the daemon starts, and before release 0.6.0.
+    #[prost(message, optional, tag = "4")]
+    pub own_certificate: ::core::option::Option<OwnCertificate>,
 }
 impl ::prost::Name for TryPortsResponse {
     const NAME: &'static str = "TryPortsResponse";
@@ -7879,6 +7882,23 @@ impl ::prost::Name for TryPortsResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.TryPortsResponse".into()
+    }
+}
+/// The certificate that \[webhooks\] names in the node's config.toml.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnCertificate {
+    /// Its DNS names, with wildcards. Empty unless the node listens with a valid certificate.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for OwnCertificate {
+    const NAME: &'static str = "OwnCertificate";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.OwnCertificate".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.OwnCertificate".into()
     }
 }
 /// Request for MachineService.GetReadiness.

@@ -24093,7 +24093,8 @@ pub struct GetDomainResponse {
     /// True while an order is due or under way.
     #[prost(bool, tag = "4")]
     pub ordering: bool,
-    /// The error of the latest order with these settings; empty after a success.
+    /// The error of the latest order with these settings; empty after a success. Without ACME, it is
+    /// set while no node has a valid certificate for the name.
     #[prost(string, tag = "5")]
     pub failure: ::prost::alloc::string::String,
     /// The login provider, without its secret. Absent if there is none.

@@ -50,6 +50,7 @@ impl Daemon {
                 agents: host.clone(),
                 data: self.data.path().to_owned(),
                 witness: Witness::new(self.identity.clone()),
+                own_certificate: self.own_certificate.subscribe(),
             });
         let mut peer: RoutesBuilder = RoutesBuilder::default();
         peer.add_service(machine.clone());

@@ -288,6 +288,7 @@ impl Daemon {
     ) -> tokio::sync::watch::Receiver<Option<String>> {
         let settings = self.config.webhooks.clone();
         if settings.is_none() && voter.is_none() {
+            self.own_certificate.send_replace(Some(Default::default()));
             return tokio::sync::watch::channel(None).1;
         }
         let pause = std::time::Duration::from_millis(self.config.timers.certificate_pause_ms);
@@ -302,7 +303,8 @@ impl Daemon {
             None => source.clone().poll(pause).boxed(),
         };
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(learning));
-        let domain = webhooks::Domain::new(source, self.identity.clone());
+        let domain =
+            webhooks::Domain::new(source, self.identity.clone(), self.own_certificate.clone());
         webhooks::receive(settings, backend, inbox, api, domain, pause, self.stop.clone()).await
     }
 

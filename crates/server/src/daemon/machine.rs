@@ -10,9 +10,9 @@ use fleet_proto::{
     convert::api::{HOMES, count},
     host::{
         EchoRequest, EchoResponse, GetReadinessRequest, GetReadinessResponse, GetSchemaRequest,
-        GetSchemaResponse, ReadLoadRequest, ReadLoadResponse, TryNodeRequest, TryNodeResponse,
-        TryPortsRequest, TryPortsResponse, TryProvidersRequest, TryProvidersResponse,
-        machine_service_server::MachineService,
+        GetSchemaResponse, OwnCertificate, ReadLoadRequest, ReadLoadResponse, TryNodeRequest,
+        TryNodeResponse, TryPortsRequest, TryPortsResponse, TryProvidersRequest,
+        TryProvidersResponse, machine_service_server::MachineService,
     },
 };
 use fleet_raft::Node;
@@ -41,6 +41,7 @@ pub(super) struct Service {
     /// The data directory.
     pub(super) data: std::path::PathBuf,
     pub(super) witness: Witness,
+    pub(super) own_certificate: watch::Receiver<Option<OwnCertificate>>,
 }
 
 impl Service {
@@ -83,7 +84,8 @@ impl MachineService for Service {
         let time_ms = clock::now().0;
         let blocked = try_ports(addresses).await;
         let node_display_name = self.name.to_string();
-        Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name }))
+        let own_certificate = self.own_certificate.borrow().clone();
+        Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name, own_certificate }))
     }
 
     async fn echo(&self, request: Request<EchoRequest>) -> Result<Response<EchoResponse>, Status> {

@@ -113,6 +113,8 @@ struct Daemon {
     /// Why this node cannot be called at the address that it advertises; none while it can be
     /// called.
     unreached: watch::Sender<Option<String>>,
+    /// The certificate of the public listener; none until the listener has read its files.
+    own_certificate: watch::Sender<Option<fleet_proto::host::OwnCertificate>>,
     /// True once the node is registered and holds a lease.
     ready: watch::Sender<bool>,
     watchdog: Watchdog,
@@ -174,6 +176,7 @@ fn assemble(
         told,
         started,
         unreached,
+        own_certificate: watch::Sender::new(None),
         ready,
         watchdog,
     })

@@ -149,6 +149,7 @@ impl MachineService for ScriptedHost {
             blocked: self.find_blocked(request.into_inner().addresses).await,
             time_ms: fleet_runtime::clock::now().0,
             node_display_name: self.me.name.to_string(),
+            own_certificate: None,
         }))
     }
 
