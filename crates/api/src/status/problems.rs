@@ -12,7 +12,7 @@ use fleet_control::{
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
     Schedulable, State,
-    model::{Backups, ConditionKind, Rollout},
+    model::{AgentSpec, Backups, ConditionKind, Network, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
         pending::{waits_for, waits_for_home, waits_for_its_node},
@@ -498,6 +498,22 @@ fn of_fault(reason: Reason) -> Option<(&'static str, &'static str)> {
     })
 }
 
+/// Returns the action for a failing channel whose service the agent's own network may forbid.
+fn network_advice(spec: &AgentSpec) -> Option<&'static str> {
+    let mut channels = spec.bot.iter().flat_map(|it| &it.channels);
+    match spec.network {
+        _ if spec.allowed_hosts.is_some() => None,
+        Network::Local => Some(
+            "its network `local` reaches no chat service: state `allowed_hosts` or `network: internet`",
+        ),
+        Network::Internet if channels.any(|(_, it)| !it.server.is_empty()) => Some(
+            "its network `internet` reaches no private `server`: state `allowed_hosts` for such a \
+             server, or else check the channel's token and its service",
+        ),
+        Network::Internet | Network::All => None,
+    }
+}
+
 fn of_finding(agent: &Agent, finding: &Finding, reason: &str, action: &str) -> Problem {
     problem(reason, format!("agent {}: {}", agent.id, finding.message), action)
 }
@@ -575,7 +591,10 @@ fn agent_problem(
         return Some(problem("AGENT_RUNS_TWICE", runs_twice(state, agent, &line), action));
     }
     let mut fault = condition.findings.iter().find_map(|it| {
-        of_fault(it.reason).map(|(reason, action)| of_finding(agent, it, reason, action))
+        let (reason, action) = of_fault(it.reason)?;
+        let of_network =
+            network_advice(&agent.spec).filter(|_| it.reason == Reason::ChannelFailing);
+        Some(of_finding(agent, it, reason, of_network.unwrap_or(action)))
     });
     if let Some(fault) = &mut fault
         && observed.report_on(agent, |it| it.is_curable) == Some(true)

@@ -197,6 +197,17 @@ fn a_bot_is_done_only_with_connected_channels() {
 }
 
 #[test]
+fn a_failing_channel_blames_a_network_that_reaches_no_service() {
+    run(async |bed| {
+        let provider = Server::start(answer).await;
+        set_key(bed, "right").await;
+        bed.amend_reports("f/a", |it| report_channel(it, "telegram", State::Failing));
+        apply(bed, &manifest(&provider, "m", ", network: local")).await.unwrap_err();
+        assert_has(&bed.problem("AGENT_CHANNEL_DOWN").await.unwrap().action, "network `local`");
+    });
+}
+
+#[test]
 fn a_plan_shows_budgets_and_bounds_and_names_their_gaps() {
     run(async |bed| {
         let provider = Server::start(answer).await;
