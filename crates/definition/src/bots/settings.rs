@@ -28,12 +28,18 @@ pub struct BotSettings<'a> {
 pub(super) struct Values {
     defaults: Value,
     pub(super) reserved: Value,
+    default_environment: BTreeMap<String, String>,
     pub(super) environment: BTreeMap<String, String>,
 }
 
 impl Default for Values {
     fn default() -> Self {
-        Self { defaults: json!({}), reserved: json!({}), environment: BTreeMap::new() }
+        Self {
+            defaults: json!({}),
+            reserved: json!({}),
+            default_environment: BTreeMap::new(),
+            environment: BTreeMap::new(),
+        }
     }
 }
 
@@ -138,6 +144,7 @@ impl Values {
         }
         join(&mut self.defaults, fill_table(&case.defaults, &variables, me)?);
         join(&mut self.reserved, fill_table(&case.reserved, &variables, me)?);
+        self.default_environment.extend(case.default_environment.clone());
         for (name, template) in &case.environment {
             self.environment.insert(name.clone(), variables.fill(template)?);
         }
@@ -233,6 +240,11 @@ impl<'a> BotSettings<'a> {
         spec.environment.extend(self.values.environment.clone());
         spec.secret_environment.retain(|name, _| self.check_variable(name, "").is_ok());
         spec.secret_environment.extend(self.secret_environment());
+        for (name, value) in &self.values.default_environment {
+            if !spec.secret_environment.contains_key(name) {
+                spec.environment.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
     }
 
     /// Returns the bot's files with those `stated` files that are no conflicts.

@@ -62,6 +62,8 @@ pub(super) struct Case {
     /// Dotted keys at and below which the owner may state only the keys of `open`.
     pub(super) closed: Vec<String>,
     pub(super) open: Vec<String>,
+    /// Variables that the owner may override.
+    pub(super) default_environment: BTreeMap<String, String>,
     pub(super) environment: BTreeMap<String, String>,
     /// Variables that the owner may not state. A final `*` stands for any ending.
     pub(super) closed_environment: Vec<String>,

@@ -206,6 +206,24 @@ fn conflicts_are_refused_in_new_bots_and_in_later_changes_of_their_fleet() {
 }
 
 #[test]
+fn an_owner_overrides_a_variable_that_only_speeds_up_the_start() {
+    const NAME: &str = "OPENCLAW_BUNDLED_SKILLS_DIR";
+    run(async |bed| {
+        let own = format!("environment: {{{NAME}: /srv/skills}}");
+        plan(bed, &MANIFEST.replace("nanobot", "openclaw").replace("#agent", &own)).await.unwrap();
+        let of_nanobot = start(bed).await;
+        for (stated, expected) in [(None, "/nonexistent"), (Some("/srv/skills"), "/srv/skills")] {
+            let mut order = Assignment::clone(&of_nanobot);
+            let spec = order.spec.as_mut().unwrap();
+            spec.runtime = "openclaw".into();
+            spec.environment.extend(stated.map(|it| (NAME.to_owned(), it.to_owned())));
+            host().runtimes.map_bot(&"f/a".parse().unwrap(), &mut order);
+            assert_eq!(order.spec.unwrap().environment[NAME], expected);
+        }
+    });
+}
+
+#[test]
 fn each_mistake_in_a_bot_is_named() {
     run(async |bed| {
         for (old, new, words) in [
