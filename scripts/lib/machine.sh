@@ -155,6 +155,7 @@ keep_previous() {
     "$daemon" node wait-ready --help >/dev/null 2>&1 || return 0
     mkdir "$previous"
     for program in "${programs[@]}"; do
+      has_program "${daemon%/*}" "$program" || continue
       ln -L "${daemon%/*}/$program" "$previous/" 2>/dev/null || put "${daemon%/*}/$program" "$previous/$program" 755
     done
     sync "$previous" "${previous%/*}"
