@@ -4,7 +4,8 @@
 // list of models needs no key. GET /write?from=ID&text=TEXT sends the bot a message, and /texts lists its replies.
 // After /tools?refused=yes, the model takes the one tool of a trial call, but not those of a gateway.
 // Port 443 plays api.openai.com, and alone has the Responses API. /account?name=NAME changes the key's account.
-// Usage: node first-bot.mjs HOST PORT KEY TOKEN IDENTITY.pem
+// Without IDENTITY.pem, port 443 stays free, and PORT has the Responses API.
+// Usage: node first-bot.mjs HOST PORT KEY TOKEN [IDENTITY.pem]
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createServer as createTlsServer } from "node:https";
@@ -65,10 +66,13 @@ async function serve(request, response) {
   if (!MODELS.some((it) => it.id === parameters.model)) return send(404, { error: { message: "No such model" } });
   if (refusesTools && parameters.tools?.length > 1) return send(400, { error: { message: "too many tools" } });
   if (!path.endsWith("/responses")) return sendReply(parameters, { content: replyTo(parameters.messages) }, response);
-  if (request.headers.host !== "api.openai.com") return send(404, { error: { message: "No such path" } });
+  const hasResponses = !identityFile || request.headers.host === "api.openai.com";
+  if (!hasResponses) return send(404, { error: { message: "No such path" } });
   return sendResponse(parameters, respondTo(parameters), account, response);
 }
 
-const identity = readFileSync(identityFile);
-createTlsServer({ key: identity, cert: identity }, serve).listen(443, host);
+if (identityFile) {
+  const identity = readFileSync(identityFile);
+  createTlsServer({ key: identity, cert: identity }, serve).listen(443, host);
+}
 createServer(serve).listen(Number(port), host);
