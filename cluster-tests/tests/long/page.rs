@@ -43,7 +43,8 @@ fn inspect(browser: &mut Browser, name: &str) {
 
 #[test]
 fn the_page_follows_a_takeover_to_its_end() {
-    let cluster = Cluster::hosts(5);
+    // The crashing agent must stay on its node while the test clicks on that node.
+    let cluster = Cluster::hosts(5).timers("failing_after_ms = 3600000");
     for host in 1..=5 {
         let runtimes = cluster.folder(host, "etc").join("runtimes");
         fs::create_dir_all(&runtimes).unwrap();
