@@ -96,6 +96,19 @@ test("records of format 1 go on, beside a damaged file", async () => {
   assert.equal(await find("9915550102@lid"), undefined);
 });
 
+test("a stored wait, notice and hand-back are read again", () => {
+  fs.mkdirSync(STORE, { recursive: true });
+  execFileSync("tar", ["-C", STORE, "-xf", `${ROOT}/cluster-tests/fixtures/openclaw-desk-1.tar.xz`]);
+  const script = `console.log(JSON.stringify([
+    require("./desk.cjs").reportWaits("telegram").waiting_guests,
+    require("./asides.cjs").read("agent:main:telegram:direct:11").map((it) => it.kind),
+    [...require("./records.cjs").Records.of("hand-backs").all.keys()],
+  ]))`;
+  const env = { HOME, GATEWAY_BOT: JSON.stringify({ tools: ["call_person"] }) };
+  const read = execFileSync(process.execPath, ["--eval", script], { cwd: TUNING, env });
+  assert.deepEqual(JSON.parse(read), [1, ["notice"], ["agent:main:telegram:direct:12"]]);
+});
+
 test("a failed write ends the gateway, unless the disk still takes smaller writes", () => {
   const record = 'new (require("./records.cjs").Records)("a").put({ id: "x".repeat(2e6) })';
   const row = `require("./failed-disk.cjs").watchDatabases("${HOME}");
