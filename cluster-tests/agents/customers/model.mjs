@@ -28,6 +28,8 @@ function reply(entries) {
   if (numbers(entries, "user", /\bQ(\d+) say nothing/g).length > 0) return "";
   const asked = numbers(entries, "user", /\bQ(\d+) C\d/g);
   if (asked.length === 0 && hasCommand(entries)) return "Welcome";
+  // OpenClaw takes silence in a trial turn for a failure of its model.
+  if (asked.length === 0 && /(say hello|Say goodbye) in a few words/.test(JSON.stringify(entries))) return "Hello";
   const recall = numbers(entries, "user", /\bQ(\d+) C\d+ recall/g).at(-1);
   // A recall answers no earlier message, so that a dropped turn stays unanswered.
   if (recall) return [`A${recall}`, ...asked.map((number) => `R${number}`)].join(" ");
