@@ -99,7 +99,9 @@ fn packaged_programs(root: &Path) -> Result<String> {
 /// otherwise the benchmark would measure a slow client.
 pub fn bench(root: &Path, args: &[String]) -> Result<()> {
     let harness = ["-pfleet-bench", "--bin=fleet-bench", "-pcluster-tests", "--bin=fleet-stamp"];
-    cargo(root, &[&["build", "--release"], &harness[..]].concat(), &[])?;
+    // With the features of the packages, cargo reuses the crates that it has compiled for them.
+    let shipped = ["-pfleet-cluster", "-pfleet-guard", "-pfleet-init", "-pfleet-knowledge"];
+    cargo(root, &[&["build", "--release"], &harness[..], &shipped[..]].concat(), &[])?;
     let mut bench: Command = command(env::var("CARGO_TARGET_DIR")? + "/release/fleet-bench");
     if !args.iter().any(|word| word.starts_with("--programs")) {
         bench.env("FLEET_BIN_DIR", packaged_programs(root)?);
