@@ -43,16 +43,21 @@ impl Members {
             let rest = id.agent.as_str().strip_prefix(stem);
             id.fleet == *fleet && rest.is_some_and(|rest| rest.starts_with('-'))
         };
-        let mut named = state.agents().range(first..).take_while(|(id, _)| has_prefix(id));
+        let named = state.agents().range(first..).take_while(|(id, _)| has_prefix(id));
+        // The names alone show a large group. Its records would each miss the processor's cache.
+        let named: Vec<_> = named.take(NAMES_MAX + 1).collect();
+        if named.len() > NAMES_MAX {
+            return None;
+        }
         let mut members = Self::default();
-        for (id, agent) in named.by_ref().take(NAMES_MAX) {
+        for (id, agent) in named {
             if let Some(node) = next_node(agent).filter(|node| Some(*node) != without)
                 && self::stem(id) == Some(stem)
             {
                 members.add(node);
             }
         }
-        named.next().is_none().then_some(members)
+        Some(members)
     }
 
     pub(crate) fn add(&mut self, node: NodeId) {
