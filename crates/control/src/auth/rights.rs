@@ -1,6 +1,6 @@
 //! The table of what each role may call. A method that the table lacks needs the role admin.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use fleet_core::model::{
     GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Viewer},
@@ -243,6 +243,14 @@ pub(super) struct Rights<'a> {
     is_for_agents: bool,
 }
 
+/// The reason why a caller may not call a method for any fleet.
+enum Obstacle {
+    IsAgent,
+    LacksRole,
+    LacksRight(Right),
+    IsLimited,
+}
+
 fn refusal(caller: &Caller, why: &str) -> Status {
     let name = caller.name();
     let message = format!("the grant {name} {why}; ask an admin for another grant");
@@ -262,13 +270,16 @@ impl Caller {
 
     /// Returns the names of the public methods that the caller may call.
     pub fn methods(&self) -> Vec<String> {
-        METHODS
-            .iter()
-            .filter(|it| it.callers == Callers::Operators && it.path.starts_with("/fleet.v1."))
-            .map(|method| Rights::of(method.path))
-            .filter(|rights| rights.check_role(self).is_ok())
-            .map(|rights| rights.action.to_owned())
-            .collect()
+        // Each request over HTTP asks for this list.
+        static PUBLIC: LazyLock<Vec<Rights<'static>>> = LazyLock::new(|| {
+            METHODS
+                .iter()
+                .filter(|it| it.callers == Callers::Operators && it.path.starts_with("/fleet.v1."))
+                .map(|method| Rights::of(method.path))
+                .collect()
+        });
+        let allowed = PUBLIC.iter().filter(|rights| rights.obstacle(self).is_none());
+        allowed.map(|rights| rights.action.to_owned()).collect()
     }
 }
 
@@ -316,30 +327,40 @@ impl<'a> Rights<'a> {
         Self { action, audited, roles, further, scope, is_for_agents }
     }
 
-    /// Refuses a caller who may not call the method for any fleet.
-    pub(super) fn check_role(&self, caller: &Caller) -> Result<(), Status> {
-        let Self { action, roles, scope, .. } = self;
-        let role = caller.role();
+    fn obstacle(&self, caller: &Caller) -> Option<Obstacle> {
         if matches!(caller, Caller::Agent(_)) && !self.is_for_agents {
-            return Err(super::admission::not_allowed(&format!("agents may not call {action}")));
+            return Some(Obstacle::IsAgent);
         }
-        if role != Admin && !roles.contains(&role) {
-            let needed: Vec<&str> = roles.iter().chain(&[Admin]).map(|it| it.as_str()).collect();
-            let why = format!(
-                "has the role {}, and {action} needs {}",
-                role.as_str(),
-                needed.join(" or ")
-            );
-            return Err(refusal(caller, &why));
+        if caller.role() != Admin && !self.roles.contains(&caller.role()) {
+            return Some(Obstacle::LacksRole);
         }
         if let Some(right) = self.further.filter(|right| !caller.may(*right)) {
-            let why = format!("lacks `--may {}`, which {action} needs", right.as_str());
-            return Err(refusal(caller, &why));
+            return Some(Obstacle::LacksRight(right));
         }
-        if *scope == Cluster && caller.is_limited() {
-            return Err(limited(caller, &format!("{action} concerns the whole cluster")));
-        }
-        Ok(())
+        (self.scope == Cluster && caller.is_limited()).then_some(Obstacle::IsLimited)
+    }
+
+    /// Refuses a caller who may not call the method for any fleet.
+    pub(super) fn check_role(&self, caller: &Caller) -> Result<(), Status> {
+        let Self { action, roles, .. } = self;
+        let Some(obstacle) = self.obstacle(caller) else { return Ok(()) };
+        Err(match obstacle {
+            Obstacle::IsAgent => {
+                super::admission::not_allowed(&format!("agents may not call {action}"))
+            }
+            Obstacle::LacksRole => {
+                let role: &str = caller.role().as_str();
+                let needed: Vec<&str> =
+                    roles.iter().chain(&[Admin]).map(|it| it.as_str()).collect();
+                let why =
+                    format!("has the role {role}, and {action} needs {}", needed.join(" or "));
+                refusal(caller, &why)
+            }
+            Obstacle::LacksRight(right) => {
+                refusal(caller, &format!("lacks `--may {}`, which {action} needs", right.as_str()))
+            }
+            Obstacle::IsLimited => limited(caller, &format!("{action} concerns the whole cluster")),
+        })
     }
 
     /// Refuses a request that names a fleet outside the caller's grant.
