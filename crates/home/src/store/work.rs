@@ -156,9 +156,11 @@ impl Drop for Work {
 /// Opens a directory and locks it with `lock`. Creates it if it does not exist.
 pub(super) fn lock(path: &Path, lock: fn(&File) -> io::Result<()>) -> io::Result<File> {
     loop {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         let directory = match File::open(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+                continue;
+            }
             directory => directory?,
         };
         lock(&directory)?;
