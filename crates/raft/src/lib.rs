@@ -17,8 +17,8 @@
 //!    RocksDB. `saved` reads and writes the storage of a voter that does not run.
 //! 5. `network` calls other nodes over gRPC. `directory` knows their addresses, and `silences`
 //!    remembers times without a leader.
-//! 6. `config`, `pacing`, `purge`, `removal`, `shared` and `service` are parts of a running node.
-//!    [`Service`] answers the calls of other nodes.
+//! 6. `config`, `pacing`, `purge`, `removal`, `status`, `shared` and `service` are parts of a
+//!    running node. [`Service`] answers the calls of other nodes.
 //! 7. `node` puts all parts together.
 //!
 //! # Guarantees
@@ -57,6 +57,7 @@ mod silences;
 mod snapshot;
 mod snapshot_file;
 mod state_machine;
+mod status;
 #[cfg(test)]
 mod storage_tests;
 mod store;
@@ -68,10 +69,11 @@ pub use changes::Changes;
 pub use config::{LogLimits, RaftConfig};
 pub use error::{AFTER_DAMAGE, OpenError, ProposeError, ReadError};
 pub use network::Dial;
-pub use node::{Node, RaftStatus};
+pub use node::Node;
 pub use removal::ask_position;
 pub use saved::{Position, Saved};
 pub use service::Service;
 pub use state_machine::longest_apply;
+pub use status::RaftStatus;
 pub use store::find_damage;
 pub use thread::Threads;

@@ -44,6 +44,7 @@ use crate::{
     silences::Silences,
     snapshot,
     state_machine::StateMachine,
+    status::{RaftStatus, StatusWatch},
     store::Store,
     thread::{Thread, Threads},
     type_config::{Address, Batch, LeaderId},
@@ -55,24 +56,6 @@ const CHANGES_BUFFERED: usize = 4_096;
 
 /// Pause between two attempts of a leader that waits for a quorum.
 const PAUSE: Duration = Duration::from_millis(5);
-
-/// The leader and the members, as far as this node knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RaftStatus {
-    /// The leader, if this node knows one.
-    pub leader: Option<NodeId>,
-    /// True if this node is the leader.
-    pub is_leader: bool,
-    /// The current term.
-    pub term: u64,
-    /// Members that vote.
-    pub voters: BTreeSet<NodeId>,
-    /// Members that follow without a vote.
-    pub learners: BTreeSet<NodeId>,
-    /// True if the voters are changing (joint consensus). Until the change is complete, each
-    /// decision needs a majority of the old voters and a majority of the new ones.
-    pub is_changing: bool,
-}
 
 /// A handle to the Raft node in this process. All clones use the same node.
 #[derive(Clone)]
@@ -143,6 +126,7 @@ impl Node {
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
+                status: StatusWatch::start(thread.handle(), raft.server_metrics()),
                 raft,
                 snapshots,
                 acknowledged,
@@ -374,18 +358,7 @@ impl Node {
 
     /// Returns the leader and the members.
     pub fn status(&self) -> RaftStatus {
-        // `metrics` would wake every listener with every entry. The server metrics change rarely.
-        let metrics = self.inner.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        RaftStatus {
-            leader: metrics.current_leader.map(NodeId),
-            is_leader: metrics.current_leader == Some(self.inner.id.0),
-            term: metrics.vote.leader_id.term,
-            voters: membership.voter_ids().map(NodeId).collect(),
-            learners: membership.non_write_voter_ids().map(NodeId).collect(),
-            is_changing: membership.get_joint_config().len() > 1,
-        }
+        self.inner.status.now()
     }
 
     /// Returns how long ago an earlier leader can last have started a successful
@@ -414,17 +387,7 @@ impl Node {
 
     /// Waits until [`Node::status`] differs from `seen`, and returns the new status.
     pub async fn status_after(&self, seen: &RaftStatus) -> RaftStatus {
-        let mut metrics = self.inner.raft.server_metrics();
-        loop {
-            let status = self.status();
-            if status != *seen {
-                return status;
-            }
-            if metrics.changed().await.is_err() {
-                // Raft has stopped, so the status never changes again.
-                std::future::pending::<()>().await;
-            }
-        }
+        self.inner.status.after(seen).await
     }
 
     /// Waits until another voter says that the cluster goes on without this node.
@@ -438,8 +401,7 @@ impl Node {
 
     /// Waits until Raft has stopped for good, and returns the reason. The process must end then.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.inner.raft.server_metrics();
-        while metrics.changed().await.is_ok() {}
+        self.inner.status.stopped().await;
         let metrics = self.inner.raft.metrics();
         let state = &metrics.borrow_watched().running_state;
         state.as_ref().err().map_or_else(|| "Raft was shut down".into(), ToString::to_string)

@@ -9,13 +9,14 @@ use tokio::sync::{Notify, broadcast, watch};
 use crate::{
     acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
     election_timer::ElectionTimer, pacing::LastRound, silences::Silences,
-    state_machine::StateMachine, thread::Thread, type_config::TypeConfig,
+    state_machine::StateMachine, status::StatusWatch, thread::Thread, type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
 pub(crate) struct Inner {
     pub(crate) id: NodeId,
     pub(crate) raft: Raft<TypeConfig, StateMachine>,
+    pub(crate) status: Arc<StatusWatch>,
     /// Directory of the snapshot files.
     pub(crate) snapshots: PathBuf,
     pub(crate) acknowledged: Arc<Acknowledged>,

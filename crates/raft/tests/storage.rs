@@ -6,9 +6,11 @@ use std::{
     fs,
     net::SocketAddr,
     path::Path,
+    pin::pin,
     process::Command,
     sync::Arc,
     sync::atomic::{AtomicU32, Ordering},
+    task::{Context, Wake, Waker},
     time::Duration,
 };
 
@@ -147,6 +149,38 @@ async fn a_proposal_from_another_term_is_refused() {
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
     assert_eq!(digest(&leader), before);
     leader.shutdown().await;
+}
+
+#[derive(Default)]
+struct WakeCount(AtomicU32);
+
+impl Wake for WakeCount {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_wakes_nobody_who_waits_for_the_status_of_a_follower() {
+    let dir = TempDir::new().unwrap();
+    let leader = first(&dir.path().join("1")).await;
+    let follower = open(2, &dir.path().join("2")).await.unwrap();
+    leader.add_voter(NodeId(2), &serve(&follower, 1).await.to_string()).await.unwrap();
+    fleets(&leader, 0..2).await;
+
+    let status = follower.status();
+    let mut changed = pin!(follower.status_after(&status));
+    let mut failed = pin!(follower.failed());
+    let wakes = Arc::new(WakeCount::default());
+    let waker = Waker::from(wakes.clone());
+    assert!(changed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    assert!(failed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    fleets(&leader, 2..12).await;
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+
+    leader.shutdown().await;
+    follower.shutdown().await;
+    failed.await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
