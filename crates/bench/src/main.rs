@@ -292,5 +292,6 @@ fn temporary_folder() -> Result<TempDir> {
 /// Returns the median.
 fn median(mut ms: Vec<f64>) -> f64 {
     ms.sort_by(f64::total_cmp);
-    ms.get(ms.len() / 2).copied().unwrap_or(f64::NAN)
+    let Some(upper) = ms.get(ms.len() / 2) else { return f64::NAN };
+    upper.midpoint(ms[(ms.len() - 1) / 2])
 }
