@@ -180,6 +180,11 @@ fn visit(cafe: &mut Cafe) {
     phone.look(390, 844, "dark");
     phone.inspect("chat-dark");
 
+    cafe.world.cluster.ok(&["agent", "stop", BOT]);
+    ask(&mut phone, "Q4", "This chat is closed");
+    cafe.world.cluster.ok(&["agent", "start", BOT, "--timeout", "3m"]);
+    phone.wait_for("A4");
+
     phone.value("localStorage.clear()");
     phone.open("https://bots.test/chat/cafe/host");
     ask(&mut phone, "Q3", "A3");

@@ -29,6 +29,7 @@ let version = "";
 let unchangedAt;
 let busyUntil = Date.now() + BUSY_MS;
 let refusal = "";
+let isClosed = false;
 let interruption = new AbortController();
 
 /** @type {(work: () => unknown) => void} Some browsers give a frame no storage. */
@@ -71,13 +72,16 @@ async function post(wish, limitS) {
   const own = (interruption = new AbortController());
   setTimeout(() => own.abort("late"), limitS * 1000);
   const headers = { authorization: `Bearer ${kept.secret}` };
-  return fetch(ADDRESS, { method: "POST", headers, body: JSON.stringify(wish), signal: own.signal, credentials: "omit" });
+  const response = await fetch(ADDRESS, { method: "POST", headers, body: JSON.stringify(wish), signal: own.signal, credentials: "omit" });
+  isClosed = response.status === 404;
+  return response;
 }
 
 /** @type {(message: Message, slackS: number) => Promise<void>} */
 async function send(message, slackS) {
   const response = await post(message, slackS);
-  if (response.status >= 500) throw new Error();
+  // A bot that is stopped, for example for a restore, answers 404 until it is back.
+  if (response.status >= 500 || response.status === 404) throw new Error();
   if (!response.ok) {
     refusal = await response.text();
     field.value = [field.value, message.text].filter(Boolean).join("\n");
@@ -114,7 +118,7 @@ async function keepTalking() {
     } catch {
       if (interruption.signal.reason === "message") continue;
       failures += 1;
-      draw("Connecting again…");
+      draw(isClosed ? "This chat is closed right now. This page keeps trying." : "Connecting again…");
       await pause(RETRY_MS * Math.min(20, failures));
     }
   }
