@@ -609,9 +609,11 @@ fn find_program(program: &str, path: &str) -> Option<String> {
 fn no_program(program: &str, node: &NodeName) -> String {
     let path = Path::new(program);
     let named = format!("program {program:?}");
+    let file: &str = program.rsplit('/').next().unwrap_or_default();
+    let in_home = format!("For a file in HOME, write `env ./{file}`");
     match fs::metadata(path) {
         _ if program.contains('/') && !path.is_absolute() => {
-            format!("{named} is not a whole path: write one that begins with /")
+            format!("{named} is not a whole path: write one that begins with /. {in_home}")
         }
         Ok(about) if about.is_dir() && program.contains('/') => {
             format!("{named} is a directory on node {node}")
@@ -623,7 +625,7 @@ fn no_program(program: &str, node: &NodeName) -> String {
             "{named} does not exist on node {node}: write the program and each argument as a word of its \
              own, or `sh -c` before it"
         ),
-        _ => format!("{named} does not exist on node {node}: it must be on every node"),
+        _ => format!("{named} does not exist on node {node}: it must be on every node. {in_home}"),
     }
 }
 
@@ -777,6 +779,8 @@ mod tests {
             (script.to_str().unwrap(), "not executable on node n2: `chmod +x` it"),
             (dir.path().to_str().unwrap(), "is a directory on node n2"),
             ("./run.sh", "write one that begins with /"),
+            ("./run.sh", "For a file in HOME, write `env ./run.sh`"),
+            ("/var/lib/fleets/f/a/run.sh", "For a file in HOME, write `env ./run.sh`"),
             ("echo hello; date", "each argument as a word of its own"),
             ("/nonexistent/program", "does not exist on node n2"),
             ("no-such-program", "does not exist on node n2"),
