@@ -30,8 +30,8 @@ use crate::{
 pub struct Fixed {
     /// Name of the agent in its fleet.
     pub id: String,
-    /// Fields that differ.
-    pub fields: Vec<&'static str>,
+    /// Fields that differ, each with the agent's value and the stated one.
+    pub fields: Vec<(&'static str, [String; 2])>,
     /// Name of the agent's node; empty while the agent waits for a node.
     pub node: String,
 }
@@ -124,13 +124,13 @@ fn passes_soon(reason: Reason) -> bool {
 }
 
 /// Returns the fields in which a stated specification differs although no agent can change them.
-fn fixed(stated: &AgentSpec, there: &AgentSpec) -> Vec<&'static str> {
-    let differ = [
-        ("runtime", stated.runtime != there.runtime),
-        ("class", stated.class() != there.class()),
-        ("ports", stated.ports != there.ports),
+fn fixed(stated: &AgentSpec, there: &AgentSpec) -> Vec<(&'static str, [String; 2])> {
+    let fields = [
+        ("runtime", [there, stated].map(|it| it.runtime.clone())),
+        ("class", [there, stated].map(|it| format!("{:?}", it.class()).to_lowercase())),
+        ("ports", [there, stated].map(|it| it.ports.to_string())),
     ];
-    differ.into_iter().filter_map(|(field, differs)| differs.then_some(field)).collect()
+    fields.into_iter().filter(|(_, [present, stated])| present != stated).collect()
 }
 
 impl Compared {
@@ -325,7 +325,10 @@ mod tests {
         add("other", spec("openclaw", Class::Pinned, 8));
         assert_eq!(compared.existing[0].spec.as_ref().unwrap().ports, 4, "the present number");
         assert_eq!(compared.existing.len(), 1);
-        assert_eq!(compared.fixed[0].fields, ["runtime", "class", "ports"]);
+        let line = compared.refused().next().unwrap().detail;
+        let expected = "the file states runtime openclaw instead of exec, class pinned instead of \
+                        strict, ports 8 instead of 4, but an agent keeps its runtime, its class";
+        assert!(line.starts_with(expected), "{line}");
     }
 
     #[test]

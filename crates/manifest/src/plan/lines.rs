@@ -142,10 +142,15 @@ fn refused(fleet: &str, Fixed { id, fields, node }: &Fixed) -> Line {
              elsewhere it starts with an empty HOME"
         ),
     };
+    let changes: Vec<String> = fields
+        .iter()
+        .map(|(field, [present, stated])| format!("{field} {stated} instead of {present}"))
+        .collect();
     let detail = format!(
-        "an agent keeps its {} for life. Leave the file as the agent is, or delete the agent and \
-         apply again: `fleet-cluster agent delete {name}`{home}",
-        fields.join(", its ")
+        "the file states {}, but an agent keeps its {} for life. Correct the file, or delete the \
+         agent and apply again: `fleet-cluster agent delete {name}`{home}",
+        changes.join(", "),
+        Vec::from_iter(fields.iter().map(|(field, _)| *field)).join(", its ")
     );
     Line::new(Kind::CannotChangeAgent, name, detail)
 }
