@@ -56,6 +56,12 @@ fn reading_wakes_no_agent_and_a_guests_text_stays_text() {
     cluster.ok(&["conversation", "take-over", "f/a", "c"]);
     until(30, "a wake for the change", || (await_sleep() > beats).then_some(()));
 
+    for (reply, warns) in [(r#"{"conversations": []}"#, true), (REPLY, false)] {
+        fs::write(home.join("reply"), reply).unwrap();
+        let said = cluster.cli(&["conversation", "block", "f/a", "a:1"]);
+        assert!(said.code == 0 && said.err.contains("no conversation") == warns, "{said:?}");
+    }
+
     cluster.ok(&["agent", "stop", "f/a"]);
     assert_eq!(cluster.ok(&["conversation", "list", "f/a"]), list);
     assert!(cluster.cli(&["conversation", "block", "f/a", "a:1"]).err.contains("is stopped"));

@@ -257,6 +257,24 @@ async fn activity(client: &Client, format: Format, agent: &str) -> Result<()> {
     print(format, "GetActivityResponse", &all, |_| columns(&header, periods.map(row)))
 }
 
+async fn block(client: &Client, format: Format, Guest { agent, guest }: Guest) -> Result<()> {
+    let name: String = parse_agent(&agent)?.1;
+    let request = v1::BlockGuestRequest { name: name.clone(), guest: guest.clone() };
+    let done = call!(client, Service::block_guest, request).await?;
+    let request = v1::ListConversationsRequest {
+        name,
+        guest: guest.clone(),
+        page_token: String::new(),
+        page_size: 1,
+    };
+    // The block holds even if this look fails.
+    let known = call!(client, Service::list_conversations, request).await;
+    if known.is_ok_and(|it| it.conversations.is_empty()) {
+        eprintln!("warning: {guest} has no conversation; `conversation list` shows the guests");
+    }
+    print(format, "BlockGuestResponse", &done, |_| format!("{agent} drops the messages of {guest}"))
+}
+
 async fn erase(client: &Client, format: Format, args: Guest, yes: bool) -> Result<()> {
     let Guest { agent, guest } = args;
     if !yes {
@@ -326,12 +344,7 @@ pub async fn run(global: &Global, command: Conversation) -> Result<ExitCode> {
             let done = call!(writer, Service::hand_back_conversation, request).await?;
             print(format, "HandBackConversationResponse", &done, |_| said)
         }
-        Conversation::Block(Guest { agent, guest }) => {
-            let said = format!("{agent} drops the messages of {guest}");
-            let request = v1::BlockGuestRequest { name: parse_agent(&agent)?.1, guest };
-            let done = call!(writer, Service::block_guest, request).await?;
-            print(format, "BlockGuestResponse", &done, |_| said)
-        }
+        Conversation::Block(guest) => block(writer, format, guest).await,
         Conversation::Unblock(Guest { agent, guest }) => {
             let said = format!("{guest} is not blocked at {agent}");
             let request = v1::UnblockGuestRequest { name: parse_agent(&agent)?.1, guest };
