@@ -38,7 +38,8 @@ fn describe_loss(state: &State, id: &AgentId, node: NodeId) -> Problem {
     );
     let action = &format!(
         "while that node is up, `fleet-cluster agent home list {id}` shows the HOME with the \
-         messages; `fleet-cluster agent home dismiss {id}` ends this problem"
+         messages; `fleet-cluster agent home dismiss {id}` ends this problem, and `--all` ends it \
+         for all agents"
     );
     Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
