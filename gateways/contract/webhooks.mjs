@@ -96,7 +96,6 @@ class Caller extends EventEmitter {
 
 export class Cloud extends Caller {
   prefix = "+";
-  lacks = ["every_kind"];
   /** @type {Table} */
   keys = { token: SECRET, app_secret: SECRET, verify_token: SECRET, account: "1001", me: [`+${OWNER}`] };
   /** @type {(number | null)[]} For each next answer: the code with which it fails; a negative one fails at once. */
@@ -169,7 +168,7 @@ export class Cloud extends Caller {
 
 export class Slack extends Caller {
   prefix = "U";
-  lacks = ["every_kind", "send", "edit", "file", "owner_reads"];
+  lacks = ["send", "edit", "file", "owner_reads"];
   /** @type {Table} */
   keys = { token: SECRET, app_secret: SECRET, me: [`U${OWNER}`] };
   #count = 0;
@@ -194,7 +193,7 @@ export class Slack extends Caller {
 
 /** Calls the bot as `crates/page/src/chat` does. */
 export class Web extends Caller {
-  lacks = ["every_kind", "send", "edit", "file", "owner_reads", "stranger", "trouble", "block_bot"];
+  lacks = ["send", "edit", "file", "owner_reads", "stranger", "trouble", "block_bot"];
   keys = { origins: [], me: [String(OWNER)] };
   /** @type {Set<string>} */
   #shown = new Set();

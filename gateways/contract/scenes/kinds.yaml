@@ -97,6 +97,7 @@ a message that needs no answer is counted with its reason:
 
 no kind of message in the libraries vanishes:
   slow: true
+  channels: [telegram, whatsapp]
   needs: [FLEET_OPENCLAW]
   steps:
     - every_kind:
