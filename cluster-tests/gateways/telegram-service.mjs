@@ -61,6 +61,8 @@ export class TelegramBot extends EventEmitter {
   troubles = new Troubles(RATE_LIMIT);
   /** @type {object} */
   #account;
+  /** @type {Map<string, object[]>} The commands of each scope and language. */
+  #menus = new Map();
   /** @type {number} */
   #lastUpdate = 0;
   /** @type {boolean} */
@@ -163,7 +165,9 @@ export class TelegramBot extends EventEmitter {
       case "getUpdates":
         return this.#getUpdates(parameters);
       case "setMyCommands":
-        this.emit("menu", parameters.commands);
+      case "deleteMyCommands":
+        this.#menus.set(JSON.stringify([parameters.scope, parameters.language_code]), parameters.commands ?? []);
+        this.emit("menu", [...this.#menus.values()].flat());
         return success(true);
       case "sendChatAction":
         this.emit("typing", Number(parameters.chat_id));
