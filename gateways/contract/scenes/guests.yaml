@@ -132,7 +132,9 @@ a conversation that OpenClaw has given up begins anew:
           UPDATE session_nodes SET entry_json = json_set(entry_json, '$.abortedLastRun', json('true'),
           '$.mainRestartRecovery', json('{"cycleId": "a", "revision": 1, "chargedAttempts": 3}'))
           WHERE status = 'running'; UPDATE session_nodes SET entry_valid = 1 WHERE status = 'running'
-    - {start: {}, release: model, read: "{apology}", settle: true}
+    # OpenClaw gives its own notice 10 s.
+    - {trouble: {by: {telegram: "429", whatsapp: away}}, start: {}, release: model, pause_s: 20}
+    - {trouble: null, read: "{apology}", settle: true}
     - {say: Q2, read: A2}
 
 each member of a group has a conversation:

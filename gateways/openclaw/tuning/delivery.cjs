@@ -5,6 +5,7 @@
 // attempt, and OpenClaw takes the answer for delivered. From then on, only the send is repeated.
 "use strict";
 const { AsyncLocalStorage } = require("node:async_hooks");
+const { randomUUID } = require("node:crypto");
 const guestReplies = require("./guest-replies.cjs");
 const { beginTurn } = require("./guests.cjs");
 const { awaitCopy, importSdk } = require("./helpers.cjs");
@@ -139,6 +140,22 @@ const replyThroughOutbox = (deliver, turn) => async (payload, info, ...rest) => 
   }
 };
 
+/** @type {(channel: string, id: string) => object} Tells OpenClaw that it need not send again. */
+function sentResult(channel, id) {
+  const receipt = { platformMessageIds: [id], parts: [], sentAt: Date.now() };
+  return { status: "sent", results: [{ channel, messageId: id }], receipt };
+}
+
+/**
+ * OpenClaw reports an abandoned turn right after its start, when the channel may not be connected.
+ * @type {(call: any) => object}
+ */
+function postNotice({ channel, accountId, to, threadId, payloads }) {
+  const id = randomUUID();
+  outbox().post(id, { channel, accountId: accountId ?? "default", to, threadId, payloads });
+  return sentResult(channel, id);
+}
+
 /**
  * Wraps the function through which some channels send their replies. Queued and resumed turns use
  * it on every channel. Tools and jobs stay with OpenClaw's queue, because they need the result.
@@ -166,8 +183,7 @@ const batchThroughOutbox = (send) => async (call, deliver, ...rest) => {
     return result;
   } catch (error) {
     repeatLater(answer, error);
-    const receipt = { platformMessageIds: [answer.id], parts: [], sentAt: Date.now() };
-    return { status: "sent", results: [{ channel: call.channel, messageId: answer.id }], receipt };
+    return sentResult(call.channel, answer.id);
   }
 };
 
@@ -180,6 +196,7 @@ function deliverReply(deliver, turn) {
 /** @type {(send: Function) => Function} */
 const sendMessageBatch = (send) => async (call, ...rest) => {
   guestReplies.checkBatch(call);
+  if (guestReplies.isOfAbandonedTurn(call)) return postNotice(call);
   return guestReplies.sendChecked(() => batchThroughOutbox(send)(call, ...rest));
 };
 

@@ -103,6 +103,9 @@ async function archiveConversation({ channel, to }) {
   }
 }
 
+/** @type {(batch: any) => boolean} */
+const isOfAbandonedTurn = (batch) => batch.deliveryIntentId?.endsWith(":failed-notice") === true;
+
 /** @type {(payload: Payload, batch: any) => Payload | undefined} */
 function checkInBatch(payload, batch) {
   if (batch.replyPayloadSendingHook) return checkReply(payload, batch.replyPayloadSendingHook);
@@ -110,7 +113,7 @@ function checkInBatch(payload, batch) {
   if (batch.gatewayClientScopes?.length > 0) return payload;
   const person = batch.to?.replace(`${batch.channel}:`, "");
   if (isSilentTo(`${batch.channel}:${person}`)) return undefined;
-  if (batch.deliveryIntentId?.endsWith(":failed-notice")) {
+  if (isOfAbandonedTurn(batch)) {
     archiveConversation(batch).catch((error) => {
       console.error(`the conversation with ${batch.to} stays closed: ${error.message}`);
     });
@@ -211,5 +214,5 @@ function register(api) {
 }
 
 module.exports = {
-  checkBatch, checkReply, noteTurn, register, sendChecked, withoutDirectSends,
+  checkBatch, checkReply, isOfAbandonedTurn, noteTurn, register, sendChecked, withoutDirectSends,
 };
