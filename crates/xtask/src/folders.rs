@@ -128,6 +128,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "pacing",
             "purge",
             "removal",
+            "status",
             "shared",
             "service",
             "node",
