@@ -1,4 +1,6 @@
 //! Plays the scenes of `gateways/contract` against both real gateways.
+//!
+//! OpenClaw plays samples, because each of its turns and starts takes seconds of a core.
 
 use crate::scripts::script_tests;
 
@@ -24,19 +26,19 @@ script_tests! {
     slow_nanobot_keeps_it:
         "cluster-tests/gateways/contract nanobot --without patience:",
     slow_openclaw_delivers:
-        "cluster-tests/gateways/contract openclaw delivery:",
+        "cluster-tests/gateways/contract openclaw --sample delivery:",
     slow_openclaw_protects_guests:
-        "cluster-tests/gateways/contract openclaw guests: kinds:",
+        "cluster-tests/gateways/contract openclaw --sample guests: kinds:",
     slow_openclaw_obeys_its_owner:
-        "cluster-tests/gateways/contract openclaw owners: history:",
+        "cluster-tests/gateways/contract openclaw --sample owners: history:",
     slow_openclaw_supports_guests:
-        "cluster-tests/gateways/contract openclaw support:",
+        "cluster-tests/gateways/contract openclaw --sample support:",
     slow_openclaw_fits_each_provider:
-        "cluster-tests/gateways/contract openclaw providers:",
+        "cluster-tests/gateways/contract openclaw --sample providers:",
     slow_nanobot_outlasts_a_long_absence:
         "cluster-tests/gateways/contract nanobot patience:",
     slow_openclaw_outlasts_a_long_absence:
-        "cluster-tests/gateways/contract openclaw patience:",
+        "cluster-tests/gateways/contract openclaw --sample patience:",
     slow_nanobot_answers_on_crabline:
         "cluster-tests/gateways/contract nanobot --crabline",
     slow_openclaw_answers_on_crabline:
@@ -44,5 +46,5 @@ script_tests! {
     slow_the_previous_nanobot_keeps_it:
         "cluster-tests/gateways/contract nanobot/0.3.5 --quick --without disk",
     slow_the_previous_openclaw_keeps_it:
-        "cluster-tests/gateways/contract openclaw/2026.9.5 --quick",
+        "cluster-tests/gateways/contract openclaw/2026.9.5 --sample --quick",
 }

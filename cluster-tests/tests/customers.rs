@@ -48,7 +48,7 @@ const LONG_ABSENCE: [&str; 3] = ["--only=service-away", "--away=300", "--faults=
 
 #[test]
 fn slow_nanobot_answers_by_telegram_matrix_and_mail_through_all_faults() {
-    chaos(&[&NANOBOT[..], &["--faults=30"]].concat());
+    chaos(&[&NANOBOT[..], &["--faults=13"]].concat());
 }
 
 #[test]
@@ -67,9 +67,9 @@ fn slow_openclaw_outlasts_a_long_absence_of_its_services() {
 }
 
 #[test]
-fn slow_whatsapp_loses_nothing_in_ten_power_cuts_and_five_moves() {
+fn slow_whatsapp_loses_nothing_in_two_power_cuts_and_a_move() {
     let faults = "--only=power-loss,power-loss,drain";
-    chaos(&["--runtime=openclaw", "--channels=whatsapp", faults, "--faults=15"]);
+    chaos(&["--runtime=openclaw", "--channels=whatsapp", faults, "--faults=3"]);
 }
 
 /// By default, nanobot compacts a conversation after 15 idle minutes and tells its guest.

@@ -14,10 +14,14 @@ import { Cloud, Slack, Web, useCrabline } from "./webhooks.mjs";
 /** @typedef {import("./settings.mjs").Table} Table */
 
 const SCENES = `${ROOT}/gateways/contract/scenes`;
+/** Three successive seeds play every variant. */
+const SAMPLE_STRIDE = 3;
+const SEED = Number(process.env.FLEET_SEED ?? 0);
 const { values: options, positionals: [name, installation, ...wanted] } = parseArgs({
   allowPositionals: true,
   options: {
     quick: { type: "boolean" },
+    sample: { type: "boolean" },
     accept: { type: "boolean" },
     crabline: { type: "boolean" },
     without: { type: "string" },
@@ -30,11 +34,11 @@ const hasGuests = gateway.hasGuests(installation);
 /** @type {Map<string, string>} The reason for each lost promise. */
 const losses = new Map();
 
-/** @returns {Table[]} */
+/** @returns {Table[][]} Each scene, once for each item of its `for_each`. */
 function readScenes() {
   return readdirSync(SCENES).flatMap((file) => {
     const { all, ...scenes } = gateway.readYaml(installation, `${SCENES}/${file}`);
-    return Object.entries(scenes).flatMap(([title, { for_each = [{}], ...scene }]) => {
+    return Object.entries(scenes).map(([title, { for_each = [{}], ...scene }]) => {
       const whole = { ...all, ...scene, title: `${file.split(".")[0]}: ${title}` };
       return for_each.map((variables) => fill(whole, variables));
     });
@@ -52,6 +56,17 @@ function isWanted({ title, only = [], channels, agent, slow, promise, plain, ste
   if (options.without && title.includes(options.without)) return false;
   const isNamed = wanted.length === 0 || wanted.some((it) => title.includes(it));
   return isNamed && (options.on ?? channel) === channel;
+}
+
+/** @type {(items: Table[], position: number) => {scene: Table, channel: string}[]} */
+function chooseVariants(items, position) {
+  const size = options.sample ? "sample" : "whole";
+  const channels = Object.keys(stage.channels);
+  const variants = items
+    .flatMap((item) => channels.map((channel) => ({ scene: choose(item, [name, channel, size]), channel })))
+    .filter(({ scene, channel }) => isWanted(scene, channel));
+  const stride = options.sample ? Math.min(variants.length, SAMPLE_STRIDE) : 1;
+  return variants.filter((_, index) => (SEED + position + index) % stride === 0);
 }
 
 /** @returns {Promise<void>} */
@@ -107,11 +122,9 @@ if (options.accept) {
 await stage.open();
 await openChannels();
 const results = [];
-for (const stated of readScenes()) {
-  for (const channel of Object.keys(stage.channels)) {
-    const scene = choose(stated, [name, channel]);
-    if (!isWanted(scene, channel) || losses.has(scene.promise)) continue;
-    results.push(await play(scene, channel));
+for (const [position, items] of readScenes().entries()) {
+  for (const { scene, channel } of chooseVariants(items, position)) {
+    if (!losses.has(scene.promise)) results.push(await play(scene, channel));
   }
   if (options.accept && results.includes(false)) break;
 }
@@ -119,5 +132,6 @@ for (const [promise, reason] of losses) {
   const effect = gateway.PROMISES[promise] ?? "customers get no answer";
   console.log(`${promise}: ${effect} (${reason.split("\n")[0]})`);
 }
-console.error(`${results.filter(Boolean).length} of ${results.length} scenes have passed`);
+const sample = options.sample ? `, in the sample of FLEET_SEED=${SEED}` : "";
+console.error(`${results.filter(Boolean).length} of ${results.length} scenes have passed${sample}`);
 process.exit(results.length > 0 && !results.includes(false) ? 0 : 1);

@@ -36,8 +36,8 @@ a small context that nobody has stated spoils no text:
 
 a regular guest stays cheap:
   slow: true
-  agent: {bot: {guest_messages_per_day: 1000}}
+  agent: {bot: {guest_messages_per_day: 1000, history_tokens: {by: {sample: 1000, whole: 6000}}}}
   steps:
     - model: {<<: *long_answers, context_tokens: 1000000}
-    - each: {of: 300, steps: [{say: "hi {it}", read: ~^Thank you}]}
-    - {tokens: <8000, request: ~hi 270}
+    - each: {of: {by: {sample: 25, whole: 300}}, steps: [{say: "hi {it}", read: ~^Thank you}]}
+    - by: {sample: {tokens: <2000, request: ~hi 21}, whole: {tokens: <8000, request: ~hi 270}}
