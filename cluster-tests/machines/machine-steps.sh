@@ -14,17 +14,25 @@ saver='trap "echo bye >>saved; exit" TERM; echo up $(cat saved 2>/dev/null); sle
 # Runs the command line on the operator's machine, which is much faster than on a guest.
 cli() { inside "$built/fleet-cluster" --context "$work/context.json" --connect-timeout 60 "$@"; }
 
+# Prints a command's standard error and then its standard output, because ssh can mix the two within a line.
+output_of() {
+  local output status=0
+  { output=$("$@") || status=$?; } 2>&1
+  printf '%s\n' "$output"
+  return $status
+}
+
 # Succeeds if the output of a command has a line that matches: says PATTERN COMMAND...
 says() {
   local output
-  output=$("${@:2}" 2>&1) || true
+  output=$(output_of "${@:2}") || true
   grep -q -E -- "$1" <<<"$output" || { printf '%s\n' "$output" >&2 && false; }
 }
 
 # Requires that a command fails, and names the reason: refuses PATTERN COMMAND...
 refuses() {
   local output
-  if output=$("${@:2}" 2>&1); then die "'${*:2}' succeeded: $output"; fi
+  if output=$(output_of "${@:2}"); then die "'${*:2}' succeeded: $output"; fi
   grep -q -E -- "$1" <<<"$output" || die "'${*:2}' failed without saying '$1': $output"
 }
 
