@@ -39,7 +39,9 @@ export async function freePort() {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address();
-  await once(server.close(), "close");
+  // In Debian 12's Node.js 18, `close` does not return the server.
+  server.close();
+  await once(server, "close");
   return port;
 }
 
