@@ -47,8 +47,9 @@ fn store_of(record: &Record) -> (&'static str, Bound) {
         Record::Audit(_) => ("audit", Limit(limits::AUDIT_ENTRIES_MAX)),
         // These records outlive their fleets on purpose. A third of the fleets goes in each way.
         Record::Home(_) => ("HOMEs of deleted agents", Limit(GUESTS / 3 + 3)),
-        Record::Tenancy(_) => ("names of purged fleets", Limit(GUESTS / 3 + 3)),
         Record::Secret(_) => ("secrets", Limit(2 * GUESTS / 3 + 4)),
+        // The name of each removed fleet stays, so that an earlier apply cannot revive the fleet.
+        Record::Tenancy(_) => ("names of removed fleets", Reached(GUESTS)),
         Record::Backups(_) => panic!("scripted hosts make no backups"),
     }
 }
