@@ -45,7 +45,8 @@ fn ready(cluster: &Cluster) -> BTreeMap<String, u64> {
 /// Copies the programs next to `binary` into `directory`, and replaces existing ones as an upgrade
 /// does.
 fn install(binary: &Path, directory: &Path) -> Result<PathBuf> {
-    for program in ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch", "fleet-runner"] {
+    for name in ["cluster", "guard", "init", "launch", "runner", "knowledge"] {
+        let program: &str = &format!("fleet-{name}");
         let new = directory.join("new");
         fs::copy(binary.with_file_name(program), &new)?;
         fs::rename(new, directory.join(program))?;
