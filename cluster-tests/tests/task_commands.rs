@@ -168,8 +168,9 @@ fn slow_the_real_programs_of_the_review_give_a_patch_with_its_cost() {
         example = example.replace(&format!("https://{provider}.example.com"), URL);
         run(cluster, &format!("secret set dev/{provider}"), KEY, 0);
     }
+    // A later update of the price could reach the node after the first task.
+    example.push_str("    prices: {anthropic/large: {input: 10000, output: 10000}}\n");
     run(cluster, "apply -", &example, 0);
-    run(cluster, "fleet update dev --price anthropic/large,input=10000,output=10000", "", 0);
     the_review_gives_a_patch_that_applies(cluster);
     has(
         &cluster.ok(&["task", "list", "dev/coder", "-o", "wide"]),
