@@ -135,4 +135,4 @@ if __name__ == "__main__":
     except KeyboardInterrupt:
         sys.exit(130)
     except subprocess.CalledProcessError as error:
-        sys.exit(f"error: {error} The reason stands above.")
+        sys.exit(f"error: {error.cmd[0]} failed; the reason stands above")
