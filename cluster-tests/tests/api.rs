@@ -68,6 +68,9 @@ fn slow_an_agent_can_be_deleted_and_made_anew_under_the_same_name() {
         let name = "fleets/f/agents/a".to_owned();
         let follow =
             TailAgentLogsRequest { name: name.clone(), follow: true, ..Default::default() };
+        let masked = TailAgentLogsRequest { mask_secrets: true, ..follow.clone() };
+        let refused = agents.tail_agent_logs(masked).await.unwrap_err();
+        assert_refused(&refused, Code::InvalidArgument, "FILTER_INVALID");
         let mut log = agents.tail_agent_logs(follow).await.unwrap().into_inner();
         while log.message().await.unwrap().expect("the agent writes a line").data.is_empty() {}
         let delete = DeleteAgentRequest { name, ..Default::default() };

@@ -191,6 +191,7 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
             "setup failed with exit code 125: denied",
         ),
         (as_caller("agent send s/setup hi"), "setup failed", "denied"),
+        ("agent logs s/setup".into(), "denied swordfish", "***"),
     ]
     .into_iter()
     .filter_map(|(command, shown, hidden): (String, &str, &str)| {
@@ -202,6 +203,8 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
     let waited: String = cluster.beside(failed_wait(&caller, "fleets/s/agents/setup"));
     let is_plain: bool = waited.contains("setup failed") && !waited.contains("denied");
     assert!(wrong.is_empty() && is_plain, "{wrong:#?}\n{waited}");
+    let said: Said = cluster.cli(&["agent", "restart", "s/setup"]);
+    assert!(said.err.contains("\n  denied ***") && !said.err.contains("fish"), "{said:?}");
 }
 
 /// Returns the error of `WaitForAgents` for the grant in a context file.

@@ -131,6 +131,11 @@ pub async fn cluster_status(client: &Client) -> Result<GetClusterStatusResponse,
 /// Returns the last lines of an agent's log.
 pub async fn read_last_lines(client: &Client, name: &str, lines: u32) -> Result<String, Status> {
     let request = TailAgentLogsRequest { name: name.to_owned(), lines, ..Default::default() };
+    read_log(client, request).await
+}
+
+/// Returns the whole answer to a request that does not follow the log.
+pub async fn read_log(client: &Client, request: TailAgentLogsRequest) -> Result<String, Status> {
     let mut log = call!(client, AgentServiceClient::tail_agent_logs, request).await?;
     let mut bytes = Vec::new();
     while let Some(part) = log.message().await? {

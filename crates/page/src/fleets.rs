@@ -277,7 +277,7 @@ pub(crate) async fn task(client: &Client, name: &str) -> Result<Value, Status> {
 /// Follows the log of an agent until the agent leaves its node.
 pub(crate) fn follow_log(client: Client, name: String) -> Parts {
     let request: TailAgentLogsRequest =
-        TailAgentLogsRequest { name, lines: LOG_LINES, follow: true, since_time: None };
+        TailAgentLogsRequest { name, lines: LOG_LINES, follow: true, ..Default::default() };
     let mut filter: LogFilter = LogFilter::default();
     async move { call!(client, AgentServiceClient::tail_agent_logs, request).await }
         .try_flatten_stream()

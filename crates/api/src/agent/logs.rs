@@ -6,7 +6,7 @@ use fleet_client::connect_node;
 use fleet_core::{NodeAddress, State};
 use fleet_proto::{
     convert::host::agent_key,
-    error::status,
+    error::{invalid_field, status},
     host::{
         TailLogsRequest, TailLogsResponse, agent_host_service_client::AgentHostServiceClient,
         log_service_client::LogServiceClient,
@@ -63,6 +63,10 @@ impl Api {
     /// them.
     pub(super) async fn tail(&self, request: TailAgentLogsRequest) -> Result<Logs, Status> {
         let id = resource::parse_agent("name", &request.name)?;
+        if request.mask_secrets && request.follow {
+            let why: &str = "a followed log may split a secret: leave out mask_secrets or follow";
+            return Err(invalid_field("FILTER_INVALID", "mask_secrets", "true", why));
+        }
         let host = self
             .read(|state| {
                 let agent = state.agent(&id)?;
@@ -77,10 +81,11 @@ impl Api {
             let about = [("subject", subject.as_str())];
             return Err(status(Code::FailedPrecondition, "AGENT_NOT_PLACED", message, &about));
         };
-        let TailAgentLogsRequest { lines, follow, since_time, .. } = request;
+        let TailAgentLogsRequest { lines, follow, since_time, mask_secrets, .. } = request;
         let since_s = since_time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0));
         let since_ms = since_s.saturating_mul(1_000);
-        let asked = TailLogsRequest { agent: Some(agent_key(&id)), lines, follow, since_ms };
+        let asked =
+            TailLogsRequest { agent: Some(agent_key(&id)), lines, follow, since_ms, mask_secrets };
         let log =
             self.open_log(node, &address, asked).await.map_err(|error| match error.code() {
                 Code::Unavailable => {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use fleet_definition::masking::without_secrets;
 use fleet_proto::{
     convert::host::parse_agent,
     host::{TailLogsRequest, TailLogsResponse, log_service_server::LogService},
 };
+use fleet_types::AgentId;
 use futures::{StreamExt, stream};
 use tokio::runtime::Handle;
 use tonic::{Request, Response, Status};
@@ -45,6 +47,17 @@ fn tail_since(
     Ok((data, position))
 }
 
+/// Returns lines of an agent's log without its secrets; nothing if the node no longer knows them.
+fn masked_lines(host: &Host, id: &AgentId, lines: &[u8]) -> Vec<u8> {
+    let Some(assignment) = host.assigned(id) else { return Vec::new() };
+    let text: String = without_secrets(&String::from_utf8_lossy(lines), &assignment);
+    // This check comes last, because a stop may remove the secrets at any moment.
+    if assignment.secrets.is_some() && !host.has_secrets(assignment.uid) {
+        return Vec::new();
+    }
+    text.into_bytes()
+}
+
 /// The logs of the agents on a node.
 pub struct Logs {
     /// The host of the agents.
@@ -69,9 +82,13 @@ impl Logs {
         let lines = usize::try_from(lines).unwrap_or(0);
         let read =
             blocking(&self.runtime, move || tail_since(&log, lines, request.since_ms)).await?;
-        let (data, position) = read.map_err(failed)?;
+        let (mut data, position) = read.map_err(failed)?;
+        if request.mask_secrets {
+            let host: Host = self.host.clone();
+            data = blocking(&self.runtime, move || masked_lines(&host, &id, &data)).await?;
+        }
         let first = stream::iter([Ok(TailLogsResponse { data })]);
-        if !request.follow {
+        if !request.follow || request.mask_secrets {
             return Ok(Box::pin(first));
         }
         let runtime = self.runtime.clone();

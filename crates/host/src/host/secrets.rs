@@ -11,6 +11,11 @@ use crate::host::{Host, State, class_of};
 const PAUSE: Duration = Duration::from_secs(5);
 
 impl Host {
+    /// Returns whether this node has the secrets of the agent with this uid.
+    pub(crate) fn has_secrets(&self, uid: u32) -> bool {
+        self.shared.secrets.missing(uid).is_none()
+    }
+
     /// Removes secrets that no agent of this node needs any more. Never returns.
     pub(super) async fn remove_old_secrets(self) {
         loop {

@@ -2534,6 +2534,9 @@ pub struct TailLogsRequest {
     /// Earliest time of the existing lines to send, in milliseconds since 1970. 0 for any time.
     #[prost(uint64, tag = "80")]
     pub since_ms: u64,
+    /// If true, the host masks the agent's secrets, and does not follow the log.
+    #[prost(bool, tag = "4")]
+    pub mask_secrets: bool,
 }
 impl ::prost::Name for TailLogsRequest {
     const NAME: &'static str = "TailLogsRequest";

@@ -6601,6 +6601,12 @@ pub struct TailAgentLogsRequest {
     /// older. The notes on old parts of a long log are coarser.
     #[prost(message, optional, tag = "80")]
     pub since_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// If true, the agent's node replaces the agent's secrets with "\*\*\*", so that a message can quote
+    /// the lines. The node sends no lines while it lacks the secrets, as it does for a stopped agent.
+    ///
+    /// Cannot be combined with `follow`. Nodes before 0.6.0 mask nothing. Default: false.
+    #[prost(bool, tag = "4")]
+    pub mask_secrets: bool,
 }
 impl ::prost::Name for TailAgentLogsRequest {
     const NAME: &'static str = "TailAgentLogsRequest";

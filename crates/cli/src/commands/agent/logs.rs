@@ -3,8 +3,8 @@
 use std::{io::Write, time::Duration};
 
 use anyhow::Result;
-use fleet_client::Client;
 pub use fleet_client::lookup::read_last_lines;
+use fleet_client::{Client, lookup::read_log};
 use fleet_proto::{
     error::reason,
     v1::{TailAgentLogsRequest, TailAgentLogsResponse, agent_service_client::AgentServiceClient},
@@ -63,7 +63,7 @@ pub async fn show(client: &Client, args: Logs) -> Result<()> {
     let Logs { agent, follow, lines, since: since_time, raw } = args;
     let (_, name) = parse_agent(&agent)?;
     let lines = lines.unwrap_or(if since_time.is_some() { 10_000 } else { 100 });
-    let request = TailAgentLogsRequest { name, lines, follow, since_time };
+    let request = TailAgentLogsRequest { name, lines, follow, since_time, mask_secrets: false };
     let mut filter = LogFilter::default();
     let (mut out, mut has_left) = (std::io::stdout(), false);
     loop {
@@ -89,9 +89,11 @@ pub async fn show(client: &Client, args: Logs) -> Result<()> {
 }
 
 /// Returns the last lines of an agent's log, or an empty text if the log cannot be read soon. The
-/// lines only supplement another message.
+/// lines only supplement another message, so they come without secrets.
 pub async fn last_lines(client: &Client, name: &str, lines: u32) -> String {
-    let read = read_last_lines(client, name, lines);
+    let request =
+        TailAgentLogsRequest { name: name.into(), lines, mask_secrets: true, ..Default::default() };
+    let read = read_log(client, request);
     match tokio::time::timeout(LAST_LINES, read).await {
         Ok(Ok(text)) => text,
         _ => String::new(),
