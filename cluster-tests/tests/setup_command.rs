@@ -166,7 +166,9 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
     let create = |name: &str, more: &[&str]| {
         cluster.ok(&[&["agent", "create", name, "--secret-env=T=t", "--no-wait"], more].concat())
     };
-    create("s/setup", &["--runtime=command", "--setup", FAIL, "--", "cat"]);
+    // The node does not know a key that the setup has fetched by itself.
+    let setup = format!("printf 'got key%024d\\n' 7 >&2; {FAIL}");
+    create("s/setup", &["--runtime=command", "--setup", &setup, "--", "cat"]);
     create("s/crash", &["--runtime=exec", "--", "sh", "-c", FAIL]);
     create("s/chat", &["--runtime=command", "--", "sh", "-c", FAIL]);
     // The runner keeps the last 2,000 bytes, which begin inside the secret.
@@ -205,6 +207,7 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
     assert!(wrong.is_empty() && is_plain, "{wrong:#?}\n{waited}");
     let said: Said = cluster.cli(&["agent", "restart", "s/setup"]);
     assert!(said.err.contains("\n  denied ***") && !said.err.contains("fish"), "{said:?}");
+    assert!(said.err.contains("\n  got ***") && !said.err.contains("key0"), "{said:?}");
 }
 
 /// Returns the error of `WaitForAgents` for the grant in a context file.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_definition::masking::without_secrets;
+use fleet_definition::masking::masked;
 use fleet_proto::{
     convert::host::parse_agent,
     host::{TailLogsRequest, TailLogsResponse, log_service_server::LogService},
@@ -47,10 +47,10 @@ fn tail_since(
     Ok((data, position))
 }
 
-/// Returns lines of an agent's log without its secrets; nothing if the node no longer knows them.
+/// Masks secrets and key-like words in lines of a log. Returns nothing if the secrets are gone.
 fn masked_lines(host: &Host, id: &AgentId, lines: &[u8]) -> Vec<u8> {
     let Some(assignment) = host.assigned(id) else { return Vec::new() };
-    let text: String = without_secrets(&String::from_utf8_lossy(lines), &assignment);
+    let text: String = masked(&String::from_utf8_lossy(lines), &assignment);
     // This check comes last, because a stop may remove the secrets at any moment.
     if assignment.secrets.is_some() && !host.has_secrets(assignment.uid) {
         return Vec::new();
