@@ -168,3 +168,62 @@ async fn main() -> Result<()> {
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use fleet_proto::{
+        host::{GatewayTrial, TryModelRequest},
+        v1::model_trial::State,
+    };
+    use tokio::time::timeout;
+
+    use super::*;
+
+    async fn give_routes(entry: &Entry, fleet: FleetRoutes) {
+        let fleets = [("shop".into(), fleet)].into();
+        let routes = SetRoutesRequest { fleets, ..Default::default() };
+        entry.set_routes(Request::new(routes)).await.unwrap();
+    }
+
+    /// Returns whether a gateway's trial with changed routes waits until the node has them.
+    async fn trial_awaits(change: fn(&mut FleetRoutes)) -> bool {
+        // The route of the tools allows no request, so a trial that has begun fails at once.
+        let route =
+            ModelRoute { api: Api::Http.into(), secret: "key".into(), ..Default::default() };
+        let mut fleet = FleetRoutes {
+            routes: ["main", "shop", "other"].map(|it| (it.into(), route.clone())).into(),
+            agents: [("bot".into(), Allowance::default())].into(),
+            ..FleetRoutes::default()
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let entry = Entry::new(Arc::new(NoNode(json!({"names": ["book"]}))), folder.path());
+        give_routes(&entry, fleet.clone()).await;
+        change(&mut fleet);
+        let mut trial = entry.try_model(Request::new(TryModelRequest {
+            fleet: Some(fleet.clone()),
+            route: "main".into(),
+            agent: "shop/bot".into(),
+            gateway: Some(GatewayTrial::default()),
+            ..TryModelRequest::default()
+        }));
+        if timeout(Duration::ZERO, &mut trial).await.is_ok() {
+            return false;
+        }
+        give_routes(&entry, fleet).await;
+        assert_eq!(trial.await.unwrap().into_inner().trial.unwrap().state(), State::BotFailed);
+        true
+    }
+
+    #[tokio::test]
+    async fn a_gateway_is_not_tried_through_the_old_routes_of_its_bot() {
+        let waits = [
+            trial_awaits(|it| it.routes.get_mut("main").unwrap().url.push('x')).await,
+            trial_awaits(|it| it.keys.extend([("main".into(), "new".into())])).await,
+            trial_awaits(|it| it.routes.get_mut("shop").unwrap().allow.push("GET /a".into())).await,
+            trial_awaits(|it| it.routes.get_mut("other").unwrap().url.push('x')).await,
+        ];
+        assert_eq!(waits, [true, true, true, false]);
+    }
+}

@@ -22,6 +22,7 @@ use super::{
     Entry,
     answer::{JSON, error_text, whole},
     attempt::why_unreachable,
+    entry::routes_of,
     failures::Subject,
     faults::{Cause, Fault, error_in},
     figures::Figures,
@@ -213,6 +214,10 @@ impl Entry {
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
         if let Some(trial) = gateway {
+            if !self.await_routes(&fleet, payer.as_ref()?, &route).await {
+                let message = "the bot's routes have not arrived yet".into();
+                return Some(ModelTrial { state: State::Pending.into(), message });
+            }
             if let Err(message) = self.try_tools(Some(&fleet), payer.as_ref()?).await {
                 return Some(ModelTrial { state: State::BotFailed.into(), message });
             }
@@ -241,6 +246,22 @@ impl Entry {
             self.note_trial(trial.target.subject, result.err());
         }
         Some(verdict)
+    }
+
+    /// Waits until a bot's calls take the routes in `tried`, and returns whether they do.
+    ///
+    /// The order for a trial can overtake the changed routes, and would then judge the old ones.
+    async fn await_routes(&self, tried: &FleetRoutes, bot: &AgentId, model_route: &str) -> bool {
+        let servers = self.backend.bot_of(bot).unwrap_or_default().tools;
+        let have_arrived = |all: &Option<Arc<SetRoutesRequest>>| {
+            all.as_ref().and_then(|all| routes_of(all, bot)).is_some_and(|known| {
+                servers.values().map(|it| it.route.as_str()).chain([model_route]).all(|name| {
+                    known.routes.get(name) == tried.routes.get(name)
+                        && fingerprint(known, name) == fingerprint(tried, name)
+                })
+            })
+        };
+        timeout(ROUTE_TIMEOUT, self.routes.subscribe().wait_for(have_arrived)).await.is_ok()
     }
 
     /// Notes a result once the node has the tried route, because it forgets those of other routes.
