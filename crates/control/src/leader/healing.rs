@@ -11,6 +11,7 @@ use std::{
 
 use fleet_core::{
     Agent, Cause, EvictAgents, Node, NodeStatus, Operation, Role, State,
+    model::BotChannel,
     rules::RULES_OF_HEALING,
     scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
 };
@@ -68,6 +69,11 @@ impl Remedies {
     }
 }
 
+/// Returns whether a bot's channel is the web chat or takes signed webhooks.
+fn arrives_through_node(name: &str, channel: &BotChannel) -> bool {
+    name == "web" || channel.app_secret.is_some()
+}
+
 /// Returns whether an agent has a channel whose acknowledgements its node cannot hold back.
 ///
 /// The configuration counts besides the reports, because a new leader gets no report from a node
@@ -75,16 +81,19 @@ impl Remedies {
 fn acknowledges_directly(leader: &Leader, state: &State, agent: &Agent) -> bool {
     let table = leader.runtimes.get(&agent.spec.runtime).and_then(|it| it.channels.as_ref());
     let Some((table, fleet)) = table.zip(state.fleets().get(&agent.id.fleet)) else { return false };
+    let of_bot = || agent.spec.bot.iter().flat_map(|bot| &bot.channels);
     let is_direct = |name: &str| {
         let channel = name.split_once('/').map_or(name, |(channel, _account)| channel);
-        channel != HELD_CHANNEL && !table.called_channels.iter().any(|it| it == channel)
+        channel != HELD_CHANNEL
+            && !table.called_channels.iter().any(|it| it == channel)
+            && !of_bot().any(|(name, it)| name == channel && arrives_through_node(name, it))
     };
     let reported =
         leader.observed.report_on(agent, |said| said.channels.iter().any(|it| is_direct(&it.name)));
     let settings = state.fleet_spec(fleet).settings;
     let config = config_merge::combine([settings.config.as_str(), &agent.spec.config]);
     reported == Some(true)
-        || agent.spec.bot.iter().flat_map(|bot| &bot.channels).any(|(name, _)| is_direct(name))
+        || of_bot().any(|(name, _)| is_direct(name))
         || config.is_ok_and(|it| table.stated_in(&it).into_iter().any(is_direct))
 }
 

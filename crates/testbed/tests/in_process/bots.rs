@@ -15,7 +15,7 @@ use fleet_proto::{
         manifest_service_client::ManifestServiceClient, secret_service_client::SecretServiceClient,
     },
 };
-use fleet_testbed::{Testbed, run, within};
+use fleet_testbed::{Sickness, Testbed, run, within};
 use fleet_types::{NodeId, PortRange};
 use serde_json::{Value, json};
 use tonic::Status;
@@ -322,4 +322,34 @@ fn the_guests_of_a_plain_openclaw_share_one_conversation() {
     assert_eq!(openclaw.shared_by_guests(&config), ["one conversation"]);
     config["session"] = json!({"dmScope": "per-channel-peer"});
     assert!(openclaw.shared_by_guests(&config).is_empty());
+}
+
+/// Blocks the node of a bot with these channels, and checks the leader's decision in `status`.
+fn assert_remedy(channels: &str, expected: &str) {
+    run(async |bed| {
+        bed.join(v1::Role::Worker).await;
+        bed.join(v1::Role::Worker).await;
+        set_token(bed, "1:first").await;
+        apply(bed, &MANIFEST.replace("telegram: {token: chat, me: 4711}", channels)).await.unwrap();
+        bed.bring("f/a", 2).await;
+        bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
+        let decision = within(60, "a decision", async || {
+            let message = bed.problem("NODE_SICK").await?.message;
+            (message.contains("is fenced") || message.contains("agents stay")).then_some(message)
+        })
+        .await;
+        assert!(decision.contains(expected), "{decision}");
+    });
+}
+
+#[test]
+fn web_chats_and_webhooks_keep_no_bot_on_a_node_that_takes_no_calls() {
+    let channels = "{web: {}, slack: {token: chat, app_secret: chat}, \
+        whatsapp_cloud: {token: chat, account: 1, app_secret: chat, verify_token: chat}}";
+    assert_remedy(channels, "is fenced");
+}
+
+#[test]
+fn a_socket_to_slack_keeps_its_bot_on_a_node_that_takes_no_calls() {
+    assert_remedy("{web: {}, slack: {token: chat, app_token: chat}}", "f/a has a channel that");
 }
