@@ -102,14 +102,21 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
     let command = format!("{SETUP} plain/bot {plain} --persona 'You are Eva, the clerk.' <key");
     machines.get("tools?refused=yes");
     machines.run(1, &command).ends(1, "take no tools");
+    // A script that repeats a failed update states values that the bot has already.
+    let repeated = "fleet-cluster agent update plain/bot --persona 'You are Eva, the clerk.'";
+    machines.run(1, &format!("{repeated} --dry-run")).ends(0, "has these values already");
+    machines.run(1, &format!("{repeated} --no-wait")).ends(0, "has these values already");
+    machines.run(1, repeated).ends(1, "take no tools");
     machines.get("tools");
     machines.run(1, &command).ends(0, "try it: fleet-cluster agent send plain/bot Hello");
+    machines.run(1, repeated).ends(0, "has these values already");
     machines.run(1, "fleet-cluster agent send plain/bot Hello").ends(0, "Hello, I am Eva.");
     // Like a fallback, another account cannot read the reasoning of earlier answers.
     machines.get("account?name=second");
     machines.run(1, "fleet-cluster agent send plain/bot 'Look around'").ends(0, "SOUL.md");
     let stopped = format!("fleet-cluster agent stop plain/bot; {command}");
     machines.run(1, &stopped).ends(5, "agent start plain/bot");
+    machines.run(1, repeated).ends(0, "has these values already");
 }
 
 #[test]

@@ -169,6 +169,10 @@ pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<
     let mut changes = awaited(&answer.unfinished, &stated, effect.fields.is_empty());
     let text = match effect.fields.as_slice() {
         [] if changes.is_empty() => {
+            // A failed wait leaves a bot with its new values, so a repeat must judge the bot again.
+            if spec.bot.is_some() && !dry_run && !wait.no_wait {
+                answer.agent = Some(wait_changed(client, &agent, &[], wait).await?);
+            }
             format!("nothing would change: agent {agent} has these values already")
         }
         [] if dry_run || wait.no_wait => format!(
