@@ -37,7 +37,8 @@ step_index() {
   says " $second\+" cli node get n1 || die "the daemon does not run $second"
   keeps_processes "$before"
   says " $first\+" on 1 apt-cache madison fleet-cluster || die "the index has lost $first"
-  on 1 rm "$list"
+  # Later steps would take the key for a file that the removal has left.
+  on 1 rm "$list" /etc/apt/keyrings/fleet-cluster.gpg
 }
 
 # Clones a URL onto the disk of n1, which must be off, runs scripts/install there, and deletes the clone.
