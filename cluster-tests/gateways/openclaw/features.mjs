@@ -18,6 +18,8 @@ const STEP_MS = 240_000;
 const OPEN = { dmPolicy: "open", allowFrom: ["*"] };
 // These warnings depend on the load of the machine.
 const ABOUT_LOAD = /\bslow |fetch timeout|liveness|timings|stages|memory pressure|timed out/;
+// OpenClaw drops a maintenance of its sessions if a turn happens to write meanwhile.
+const OVERTAKEN = "SQLite automatic maintenance inputs changed before commit";
 const SDK = '"openclaw/plugin-sdk/runtime-config-snapshot"';
 // The configuration lies in a variable of a module, so a second instance would have none.
 const plugin = (id) => `{ id: "${id}", register(api) {
@@ -103,7 +105,8 @@ class FullGateway extends Gateway {
   /** @returns {Set<string>} The warnings and errors in the log, without numbers and ids. */
   problems() {
     const lines = readFileSync(`${this.host.work}/openclaw.log`, "utf8").trim().split("\n");
-    return new Set(lines.map((line) => JSON.parse(line.replaceAll(this.host.work, "")))
+    return new Set(lines.filter((line) => !line.includes(OVERTAKEN))
+      .map((line) => JSON.parse(line.replaceAll(this.host.work, "")))
       .filter(({ _meta }) => ["WARN", "ERROR", "FATAL"].includes(_meta.logLevelName))
       .filter(({ message }) => !ABOUT_LOAD.test(message))
       .map(({ message }) => message.replace(/[\w.-]*\d[\w.-]*/g, "N")));
