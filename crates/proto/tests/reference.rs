@@ -49,7 +49,7 @@ const OTHER_CODES: &[&str] = &[
     COPY_PROBLEMS,
     RUNTIME_PROBLEMS,
     NODE_PROBLEMS,
-    "crates/core/src/model/schedule.rs",
+    "crates/core/src/model/tasks/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
     "crates/api/src/status/notifier/endings.rs",

@@ -1,93 +1,78 @@
 //! The records of the state machine: plain data, with nothing derived from it.
 //!
-//! Each record carries the revision of its last change. Read `node.rs` and `agent.rs` first.
+//! Each record carries the revision of its last change. Read `cluster/node.rs` and
+//! `agents/agent.rs` first.
 //!
 //! May import: `rules`.
 
-mod agent;
-mod audit;
-mod backups;
-mod bot;
-mod bounds;
-mod bundle;
-mod change;
+mod agents;
 mod cluster;
-mod event;
-mod fleet;
-mod grant;
-mod health;
-mod home;
-mod models;
-mod node;
-mod notifier;
-mod parts;
-mod prices;
-mod quota;
-mod replacement;
-mod request;
-mod rollout;
-mod route_options;
-mod schedule;
-mod secret;
-mod setup;
-mod site;
-mod spec_fields;
-mod streak;
-mod tally;
-mod task;
-mod tenancy;
-mod token;
-mod usage;
-mod webhook;
+mod homes;
+mod hosting;
+mod rollouts;
+mod tasks;
 
-pub use agent::{
-    Agent, AgentSpec, Desired, Evidence, Home, Idle, Lifecycle, Network, PendingReason, Placement,
-    Predecessor,
+pub use agents::{
+    agent::{
+        Agent, AgentSpec, Desired, Evidence, Home, Idle, Lifecycle, Network, PendingReason,
+        Placement, Predecessor,
+    },
+    fleet::{Fleet, Wants},
+    setup::Setup,
 };
-pub use audit::{AuditEntry, AuditNote, fleet_in};
-pub use backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention};
-pub use bot::{Audience, Bot, BotChannel, BotTest, BotTools};
-pub use bounds::{AgentDefaults, Bounds, Summed};
-pub use bundle::{Bundle, BundleFile, Shared};
-pub use change::{Change, ChangeState, Cost, FleetDefinition};
-pub use cluster::{Cluster, Compatibility, MovePolicy, MoveRule, PlacementPolicy, Recovery};
-pub(crate) use event::EventGroup;
-pub use event::{Cause, Event, EventKind, Outage, RoleCause};
-pub use fleet::{Fleet, Wants};
-pub use grant::{Grant, GrantRole, Right};
-pub use health::{AgentKind, Ban, Condition, ConditionKind, Health, Phase, Standing};
-pub use home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes};
-pub use models::{ModelApi, ModelRoute, Models, Provider};
-pub use node::{
-    Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
-    Schedulable, accepts_agents, is_trusted,
+pub(crate) use cluster::event::EventGroup;
+pub use cluster::{
+    audit::{AuditEntry, AuditNote, fleet_in},
+    event::{Cause, Event, EventKind, Outage, RoleCause},
+    grant::{Grant, GrantRole, Right},
+    health::{AgentKind, Ban, Condition, ConditionKind, Health, Phase, Standing},
+    node::{
+        Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
+        Schedulable, accepts_agents, is_trusted,
+    },
+    notifier::{Notifier, ToldProblem},
+    record::{Cluster, Compatibility, MovePolicy, MoveRule, PlacementPolicy, Recovery},
+    request::RequestRecord,
+    token::JoinToken,
 };
-pub use notifier::{Notifier, ToldProblem};
-pub use parts::{
-    Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value, secret_value_part,
+pub use homes::{
+    backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention},
+    home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes},
+    replacement::{NewHome, Replacement, ReplacementProgress, ReplacementStage},
 };
-pub(crate) use parts::{may_fail, secret_of};
-pub use prices::{Price, Prices};
-pub use quota::{Budget, Quota, Spent};
-pub use replacement::{NewHome, Replacement, ReplacementProgress, ReplacementStage};
-pub use request::RequestRecord;
-pub use rollout::{Edits, Rollout, Rollouts};
-pub use route_options::{RouteOptions, allows_model, split_fallback};
-pub use schedule::{Schedule, ScheduleKey, ScheduleTerms};
-pub use secret::{Secret, SecretValue};
-pub use setup::Setup;
-pub use site::{GrantLogin, LoginSession, LoginSubject, SitePart, SiteValue};
-pub(crate) use spec_fields::FieldCost;
-pub use streak::Streak;
-pub use tally::{Tally, UsageLine};
-pub use task::{
-    Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState, TaskTerms,
-    TaskText, Tell, TextKey, Told,
+pub use hosting::{
+    bot::{Audience, Bot, BotChannel, BotTest, BotTools},
+    bounds::{AgentDefaults, Bounds, Summed},
+    models::{ModelApi, ModelRoute, Models, Provider},
+    prices::{Price, Prices},
+    quota::{Budget, Quota, Spent},
+    route_options::{RouteOptions, allows_model, split_fallback},
+    site::{GrantLogin, LoginSession, LoginSubject, SitePart, SiteValue},
+    tally::{Tally, UsageLine},
+    tenancy::{Claim, PurgeStage, Suspension, Tenancy},
+    usage::{TokenCounts, Usage},
 };
-pub use tenancy::{Claim, PurgeStage, Suspension, Tenancy};
-pub use token::JoinToken;
-pub use usage::{TokenCounts, Usage};
-pub use webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate};
+pub(crate) use rollouts::parts::{may_fail, secret_of};
+pub(crate) use rollouts::spec_fields::FieldCost;
+pub use rollouts::{
+    bundle::{Bundle, BundleFile, Shared},
+    change::{Change, ChangeState, Cost, FleetDefinition},
+    parts::{
+        Chooser, FleetSpec, Parts, RESTART_PART, Settings, field_of, is_secret_value,
+        secret_value_part,
+    },
+    rollout::{Edits, Rollout, Rollouts},
+    secret::{Secret, SecretValue},
+};
+pub use tasks::{
+    schedule::{Schedule, ScheduleKey, ScheduleTerms},
+    streak::Streak,
+    task::{
+        Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason, TaskState,
+        TaskTerms, TaskText, Tell, TextKey, Told,
+    },
+    webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate},
+};
 
 use alloc::{boxed::Box, string::String};
 use fleet_types::{

@@ -4,7 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{FleetName, RuntimeName, Timestamp};
 
-use super::AgentSpec;
+use crate::model::AgentSpec;
 
 /// Kind of a fault of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

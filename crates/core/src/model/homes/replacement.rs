@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use fleet_types::NodeId;
 
-use super::{Agent, Desired};
+use crate::model::{Agent, Desired};
 
 /// Origin of a new HOME.
 #[derive(Clone, Debug, PartialEq, Eq)]

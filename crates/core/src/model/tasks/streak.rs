@@ -2,7 +2,7 @@
 
 use fleet_types::{Revision, TaskId, Timestamp};
 
-use super::{Attempt, Task, TaskReason};
+use crate::model::{Attempt, Task, TaskReason};
 
 /// The attempts of an agent that have failed in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

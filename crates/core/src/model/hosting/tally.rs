@@ -83,7 +83,7 @@ impl Tally {
     }
 
     /// Takes over the sums of `other` that are higher, and at most `room` new lines.
-    pub(super) fn raise(&mut self, other: &Self, room: &mut usize) {
+    pub(in crate::model) fn raise(&mut self, other: &Self, room: &mut usize) {
         self.total = self.total.highest(other.total);
         for line in &other.lines {
             match self.find(&line.route, &line.model) {

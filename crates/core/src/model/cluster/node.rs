@@ -7,7 +7,7 @@ use fleet_types::{
     Timestamp, TokenId,
 };
 
-use super::{Health, Standing};
+use crate::model::{Health, Standing};
 
 /// Role of a node in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

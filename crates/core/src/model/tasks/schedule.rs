@@ -8,8 +8,10 @@ use fleet_types::{
     FleetName, Group, Revision, ScheduleName, TaskId, Timestamp, limits::TASK_SECONDS_MAX,
 };
 
-use super::{TaskTerms, Tell};
-use crate::rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_SUPPORT, RULES_OF_TASKS};
+use crate::{
+    model::{TaskTerms, Tell},
+    rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_SUPPORT, RULES_OF_TASKS},
+};
 
 /// Identifies a schedule.
 pub type ScheduleKey = (FleetName, ScheduleName);

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use fleet_types::{FleetName, GrantName, Timestamp, TokenId, limits::INVITATION_DAYS};
 
-use super::{GrantLogin, LoginSession};
+use crate::model::{GrantLogin, LoginSession};
 
 /// The rights of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,10 +4,8 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
-use super::RouteOptions;
-use super::{AgentDefaults, Bounds, Prices, Quota};
 use crate::{
-    model::AgentSpec,
+    model::{AgentDefaults, AgentSpec, Bounds, Prices, Quota, RouteOptions},
     rules::{
         RULES_OF_ALLOWED_HOSTS, RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS,
         RULES_OF_CLAIMS, RULES_OF_GUESTS, RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES,

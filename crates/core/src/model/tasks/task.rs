@@ -8,7 +8,7 @@ use fleet_types::{
     TaskId, Timestamp, limits::TASKS_REMEMBERED_MS,
 };
 
-use super::TokenCounts;
+use crate::model::TokenCounts;
 
 /// State of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

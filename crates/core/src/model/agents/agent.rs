@@ -390,7 +390,7 @@ pub struct Agent {
     /// Set when an operator allowed the agent to start with any copy of its HOME.
     pub takes_any_home: bool,
     /// The latest replacement of its HOME.
-    pub replacement: Option<Box<super::Replacement>>,
+    pub replacement: Option<Box<crate::model::Replacement>>,
     /// The deleted agent of its name whose HOME the agent continues, on whichever node.
     pub inherits: Option<Predecessor>,
     /// Time of its creation.
@@ -398,14 +398,14 @@ pub struct Agent {
     /// Revision of its last change.
     pub revision: Revision,
     /// Its latest attempts at tasks, if they have failed. `State::streak_of` drops an old streak.
-    pub streak: Option<Box<super::Streak>>,
+    pub streak: Option<Box<crate::model::Streak>>,
     /// Its writes that are at risk, or lost; none for the default.
-    pub writes: Option<Box<super::Writes>>,
+    pub writes: Option<Box<crate::model::Writes>>,
 }
 
 impl Agent {
     /// Returns the record of the writes that are at risk, or lost.
-    pub fn writes(&self) -> super::Writes {
+    pub fn writes(&self) -> crate::model::Writes {
         self.writes.as_deref().copied().unwrap_or_default()
     }
 

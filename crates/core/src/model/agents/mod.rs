@@ -1,0 +1,5 @@
+//! Agents and their fleets. Read `agent.rs` first.
+
+pub(super) mod agent;
+pub(super) mod fleet;
+pub(super) mod setup;
