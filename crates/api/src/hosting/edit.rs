@@ -1,6 +1,6 @@
 //! Reads an owner's edit of a bot, encrypts its tokens, and commits it.
 //!
-//! The state machine decides what an owner may write (`core/src/commands/edit_bot.rs`).
+//! The state machine decides what an owner may write (`core/src/commands/hosting/edit_bot.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

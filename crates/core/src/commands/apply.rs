@@ -69,7 +69,7 @@ pub fn apply_by(
             Err(Rejection::RequestIdReused(request.id.clone()))
         };
     }
-    commands::claim_fleets::check(state, command)?;
+    commands::rollouts::claim_fleets::check(state, command)?;
     commands::check_not_purging(state, &command.operation)?;
     commands::check_not_suspended(state, &command.operation)?;
     if !command.by_admin {
@@ -86,7 +86,7 @@ pub fn apply_by(
         state.keep_earlier_behaviours(earlier_rules, revision);
     }
     if rules >= RULES_OF_CLAIMS {
-        commands::claim_fleets::note(state, command, revision);
+        commands::rollouts::claim_fleets::note(state, command, revision);
     }
     state.forget_events();
     if let Some(note) = &command.audit {
@@ -109,19 +109,19 @@ pub fn apply_by(
 /// # Errors
 /// Returns the [`Rejection`] that the registration would end in.
 pub fn check_register(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
-    commands::register_node::check(state, op)
+    commands::cluster::register_node::check(state, op)
 }
 
 /// Returns whether it is news that another program, described by `by`, listens on the agent's
 /// ports.
 pub fn are_ports_taken_anew(state: &State, agent: &Agent, by: &str) -> bool {
-    commands::quarantine_ports::is_news(state, agent, by)
+    commands::agents::quarantine_ports::is_news(state, agent, by)
 }
 
 /// Returns whether it is news that a node has parked an agent. `since` is the revision of the agent
 /// that the node reports on.
 pub fn is_parked_anew(state: &State, agent: &Agent, node: NodeId, since: Revision) -> bool {
-    commands::report_parked::is_news(state, agent, node, since)
+    commands::agents::report_parked::is_news(state, agent, node, since)
 }
 
 /// Checks placement wishes for contradictions.
@@ -129,7 +129,7 @@ pub fn is_parked_anew(state: &State, agent: &Agent, node: NodeId, since: Revisio
 /// # Errors
 /// Returns the [`Rejection`] that the creation of a fleet with these wishes would end in.
 pub fn check_wants(wants: &Wants) -> Result<(), Rejection> {
-    commands::create_agents::check_wants(wants)
+    commands::agents::create_agents::check_wants(wants)
 }
 
 /// Checks whether agents could be created now.
@@ -137,7 +137,7 @@ pub fn check_wants(wants: &Wants) -> Result<(), Rejection> {
 /// # Errors
 /// Returns the [`Rejection`] that their creation would end in.
 pub fn check_create(state: &State, op: &CreateAgents) -> Result<(), Rejection> {
-    commands::create_agents::check_all(state, op)
+    commands::agents::create_agents::check_all(state, op)
 }
 
 /// Checks whether agents of several fleets could be created now, one call after the other. The
@@ -150,7 +150,7 @@ pub fn check_drafts<'a>(
     fleets: impl Iterator<Item = (&'a FleetName, &'a [AgentDraft])> + Clone,
     admission: Admission,
 ) -> Result<(), Rejection> {
-    commands::create_agents::check_drafts(state, fleets, admission)
+    commands::agents::create_agents::check_drafts(state, fleets, admission)
 }
 
 /// Checks whether fleets and agents could be created together now.
@@ -158,20 +158,20 @@ pub fn check_drafts<'a>(
 /// # Errors
 /// Returns the [`Rejection`] that their creation would end in.
 pub fn check_create_all(state: &State, op: &CreateAll) -> Result<(), Rejection> {
-    commands::create_all::check(state, op)
+    commands::agents::create_all::check(state, op)
 }
 
 /// Returns whether it is news that a node restarts an agent after an exit at the time `ended`.
 pub fn is_restarted_anew(agent: &Agent, node: NodeId, ended: Timestamp) -> bool {
-    commands::report_restarted::is_news(agent, node, ended)
+    commands::agents::report_restarted::is_news(agent, node, ended)
 }
 
 /// Returns whether a node's record lacks these versions of runtimes.
 pub fn are_versions_new(node: &Node, installed: &InstalledRuntimes) -> bool {
-    commands::report_versions::is_news(node, installed)
+    commands::agents::report_versions::is_news(node, installed)
 }
 
 /// Returns whether an agent has no version of its runtime yet.
 pub fn is_without_version(agent: &Agent) -> bool {
-    commands::report_versions::lacks_version(agent)
+    commands::agents::report_versions::lacks_version(agent)
 }

@@ -3,161 +3,108 @@
 //! Each command has a file with its struct, which implements `Apply` (see `command.rs`). The trait
 //! gives the rules version that the command needs, and its effect on the state.
 //!
-//! [`Operation`] below lists the commands. Read a short one such as `delete_agent.rs` first.
-//! `apply.rs` calls them.
+//! [`Operation`] below lists the commands. Read a short one such as `agents/delete_agent.rs`
+//! first. `apply.rs` calls them.
 //!
 //! May import: everything except `scheduler`.
 
-pub(crate) mod accept_home;
-pub(crate) mod access;
-pub(crate) mod admission;
-pub(crate) mod admit_node;
+pub(crate) mod agents;
 pub(crate) mod apply;
-mod authority;
-pub(crate) mod backups;
-mod bounds;
-pub(crate) mod change_fleet;
-mod claim_fleets;
+pub(crate) mod cluster;
 pub(crate) mod command;
-pub(crate) mod confirm_stopped;
-pub(crate) mod create_agents;
-pub(crate) mod create_all;
-pub(crate) mod create_fleet;
-pub(crate) mod create_token;
-mod delegation;
-pub(crate) mod delete_agent;
-pub(crate) mod delete_agents;
-pub(crate) mod delete_fleet;
-pub(crate) mod delete_secret;
-pub(crate) mod edit;
-mod edit_bot;
-mod end_telling;
-pub(crate) mod evict_agents;
-pub(crate) mod fence_node;
-pub(crate) mod hold_node;
-pub(crate) mod init_cluster;
-pub(crate) mod note_backup;
-mod note_writes;
-pub(crate) mod notifiers;
-pub(crate) mod place_agents;
-mod purge_fleet;
-pub(crate) mod purge_home;
-pub(crate) mod quarantine_ports;
-pub(crate) mod record_outage;
-pub(crate) mod record_usage;
-pub(crate) mod register_node;
-pub(crate) mod release_ports;
-pub(crate) mod remove_node;
-mod replace_home;
-pub(crate) mod report_double_run;
-pub(crate) mod report_homes_lost;
-pub(crate) mod report_parked;
-pub(crate) mod report_restarted;
-pub(crate) mod report_versions;
-pub(crate) mod reseal;
-pub(crate) mod restart_agent;
-pub(crate) mod revoke_token;
-pub(crate) mod roll_agents;
-pub(crate) mod schedules;
-pub(crate) mod separate_fleets;
-pub(crate) mod set_agent_desired;
-mod set_bans;
-pub(crate) mod set_compatibility;
-mod set_health;
-pub(crate) mod set_move_policy;
-pub(crate) mod set_node_address;
-pub(crate) mod set_placement_policy;
-pub(crate) mod set_role;
-pub(crate) mod set_schedulable;
-pub(crate) mod set_secret;
-mod shares;
-pub(crate) mod shut_down_node;
-pub(crate) mod single_change;
-mod site;
-pub(crate) mod steer_change;
-pub(crate) mod steer_tasks;
-pub(crate) mod store_bundles;
-pub(crate) mod submit_tasks;
-mod suspension;
-mod waits;
-pub(crate) mod webhooks;
+pub(crate) mod homes;
+pub(crate) mod hosting;
+pub(crate) mod rollouts;
+pub(crate) mod tasks;
 mod weight;
 
-pub use accept_home::AcceptHome;
-pub use access::{AcceptInvitation, CreateGrant, EndCertificates, RecordAccess, RevokeGrant};
-pub use admission::Admission;
-pub use admit_node::AdmitNode;
+pub use agents::{
+    admission::Admission,
+    confirm_stopped::ConfirmStopped,
+    create_agents::{AgentDraft, CreateAgents},
+    create_all::CreateAll,
+    create_fleet::CreateFleet,
+    delete_agent::DeleteAgent,
+    delete_agents::DeleteAgents,
+    delete_fleet::DeleteFleet,
+    evict_agents::{EvictAgents, Eviction},
+    place_agents::PlaceAgents,
+    quarantine_ports::QuarantinePorts,
+    release_ports::ReleasePorts,
+    report_double_run::ReportDoubleRun,
+    report_parked::{Parked, ReportParked},
+    report_restarted::{ReportRestarted, Restarted},
+    report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, older_versions},
+    restart_agent::RestartAgent,
+    set_agent_desired::SetAgentDesired,
+    set_bans::SetBans,
+};
 pub use apply::{
     Outcome, apply, apply_by, are_ports_taken_anew, are_versions_new, check_create,
     check_create_all, check_drafts, check_register, check_wants, is_parked_anew, is_restarted_anew,
     is_without_version,
 };
-pub use authority::{check_authority, check_secret_authority};
-pub use backups::{NoteBackupRun, RequestBackup, SetBackupTarget};
-pub use change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change};
-pub use claim_fleets::{ClaimFleets, WantedClaim};
+pub use cluster::{
+    access::{AcceptInvitation, CreateGrant, EndCertificates, RecordAccess, RevokeGrant},
+    admit_node::AdmitNode,
+    create_token::CreateToken,
+    fence_node::FenceNode,
+    hold_node::{HoldChange, HoldNode},
+    init_cluster::InitCluster,
+    notifiers::{CreateNotifier, DeleteNotifier, RecordTold},
+    record_outage::RecordOutage,
+    register_node::RegisterNode,
+    remove_node::RemoveNode,
+    reseal::{Reseal, Resealed},
+    revoke_token::RevokeToken,
+    set_compatibility::SetCompatibility,
+    set_health::SetHealth,
+    set_move_policy::SetMovePolicy,
+    set_node_address::SetNodeAddress,
+    set_placement_policy::SetPlacementPolicy,
+    set_role::SetRole,
+    set_schedulable::SetSchedulable,
+    shut_down_node::ShutDownNode,
+};
 pub(crate) use command::{Apply, Context};
 pub use command::{Command, Request};
-pub use confirm_stopped::ConfirmStopped;
-pub use create_agents::{AgentDraft, CreateAgents};
-pub use create_all::CreateAll;
-pub use create_fleet::CreateFleet;
-pub use create_token::CreateToken;
-pub use delete_agent::DeleteAgent;
-pub use delete_agents::DeleteAgents;
-pub use delete_fleet::DeleteFleet;
-pub use delete_secret::DeleteSecret;
-pub use edit_bot::EditBot;
-pub use end_telling::EndTelling;
-pub use evict_agents::{EvictAgents, Eviction};
-pub use fence_node::FenceNode;
-pub use hold_node::{HoldChange, HoldNode};
-pub use init_cluster::InitCluster;
-pub use note_backup::NoteBackup;
-pub use note_writes::{NoteWrites, WritesNote};
-pub use notifiers::{CreateNotifier, DeleteNotifier, RecordTold};
-pub use place_agents::PlaceAgents;
-pub use purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging};
-pub use purge_home::{ConfirmPurged, PurgeHome};
-pub use quarantine_ports::QuarantinePorts;
-pub use record_outage::RecordOutage;
-pub use record_usage::RecordUsage;
-pub use register_node::RegisterNode;
-pub use release_ports::ReleasePorts;
-pub use remove_node::RemoveNode;
-pub use replace_home::{AdvanceReplacement, ReplaceHome};
-pub use report_double_run::ReportDoubleRun;
-pub use report_homes_lost::{LostHome, ReportHomesLost};
-pub use report_parked::{Parked, ReportParked};
-pub use report_restarted::{ReportRestarted, Restarted};
-pub use report_versions::{InstalledRuntimes, ReportVersions, RunningVersion, older_versions};
-pub use reseal::{Reseal, Resealed};
-pub use restart_agent::RestartAgent;
-pub use revoke_token::RevokeToken;
-pub use roll_agents::{RollAgents, RolledAgent};
-pub use schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule};
-pub use separate_fleets::SeparateFleets;
-pub use set_agent_desired::SetAgentDesired;
-pub use set_bans::SetBans;
-pub use set_compatibility::SetCompatibility;
-pub use set_health::SetHealth;
-pub use set_move_policy::SetMovePolicy;
-pub use set_node_address::SetNodeAddress;
-pub use set_placement_policy::SetPlacementPolicy;
-pub use set_role::SetRole;
-pub use set_schedulable::SetSchedulable;
-pub use set_secret::SetSecret;
-pub use shares::check_port_share;
-pub use shut_down_node::ShutDownNode;
-pub use site::{SetLoginSession, SetSite};
-pub use steer_change::{ChangeStep, SteerChange};
-pub use steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks};
-pub use store_bundles::StoreBundles;
-pub use submit_tasks::SubmitTasks;
-pub use suspension::{SetSuspension, check_not_suspended};
-pub use webhooks::{CountWebhooks, RemoveWebhook, StoreWebhook};
+pub use homes::{
+    accept_home::AcceptHome,
+    backups::{NoteBackupRun, RequestBackup, SetBackupTarget},
+    note_backup::NoteBackup,
+    note_writes::{NoteWrites, WritesNote},
+    purge_home::{ConfirmPurged, PurgeHome},
+    replace_home::{AdvanceReplacement, ReplaceHome},
+    report_homes_lost::{LostHome, ReportHomesLost},
+};
+pub use hosting::{
+    authority::{check_authority, check_secret_authority},
+    edit_bot::EditBot,
+    purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging},
+    record_usage::RecordUsage,
+    separate_fleets::SeparateFleets,
+    shares::check_port_share,
+    site::{SetLoginSession, SetSite},
+    suspension::{SetSuspension, check_not_suspended},
+};
+pub use rollouts::{
+    change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change},
+    claim_fleets::{ClaimFleets, WantedClaim},
+    delete_secret::DeleteSecret,
+    roll_agents::{RollAgents, RolledAgent},
+    set_secret::SetSecret,
+    steer_change::{ChangeStep, SteerChange},
+    store_bundles::StoreBundles,
+};
+pub use tasks::{
+    end_telling::EndTelling,
+    schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule},
+    steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks},
+    submit_tasks::SubmitTasks,
+    webhooks::{CountWebhooks, RemoveWebhook, StoreWebhook},
+};
 
-/// The operations. Each has a file of its own in this folder.
+/// The operations. Each has a file in the folder of its subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
 pub enum Operation {

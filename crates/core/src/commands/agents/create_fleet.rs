@@ -70,7 +70,13 @@ pub(crate) fn check(state: &State, op: &CreateFleet) -> Result<(), Rejection> {
     if op.ports > 0 {
         super::create_agents::check_block(op.ports)?;
     }
-    super::bounds::check_defaults(state, &op.fleet, &op.models, op.priority, &op.secrets)
+    crate::commands::hosting::bounds::check_defaults(
+        state,
+        &op.fleet,
+        &op.models,
+        op.priority,
+        &op.secrets,
+    )
 }
 
 /// Refuses a fleet that names too many secrets.

@@ -11,7 +11,10 @@ use fleet_types::{
 
 use crate::{
     capacity::Dimension,
-    commands::{Admission, Apply, Context, Outcome, admission, bounds, single_change},
+    commands::{
+        Admission, Apply, Context, Outcome, agents::admission, hosting::bounds,
+        rollouts::single_change,
+    },
     model::{
         Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
         Wants,

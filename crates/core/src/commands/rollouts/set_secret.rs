@@ -10,7 +10,11 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use fleet_types::{FleetName, SecretName, limits::FLEET_SECRETS_BYTES_MAX};
 
 use crate::{
-    commands::{Apply, Context, Outcome, edit::Edit, shares, single_change},
+    commands::{
+        Apply, Context, Outcome,
+        hosting::shares,
+        rollouts::{edit::Edit, single_change},
+    },
     model::Secret,
     rejection::Rejection,
     rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
@@ -43,7 +47,7 @@ pub struct SetSecret {
 }
 
 impl SetSecret {
-    pub(super) fn check(&self, state: &State, rules: u32) -> Result<(), Rejection> {
+    pub(in crate::commands) fn check(&self, state: &State, rules: u32) -> Result<(), Rejection> {
         if self.is_stored {
             let known = state.secret(&self.fleet, &self.name);
             let (fleet, name) = (self.fleet.clone(), self.name.clone());
@@ -72,7 +76,7 @@ impl SetSecret {
     }
 
     /// Returns the secret with its new value, and with the earlier values that `draft` still needs.
-    pub(super) fn secret(
+    pub(in crate::commands) fn secret(
         &self,
         state: &State,
         draft: Option<&FleetDraft<'_>>,

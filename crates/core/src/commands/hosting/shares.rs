@@ -17,14 +17,14 @@ use alloc::collections::BTreeMap;
 use fleet_types::{FleetName, limits, share};
 
 use crate::{
-    commands::{AgentDraft, Operation, authority::is_bounded},
+    commands::{AgentDraft, Operation, hosting::authority::is_bounded},
     rejection::{FleetRejection, Rejection},
     rules::RULES_OF_SHARES,
     state::State,
 };
 
 /// A pool that refuses additions when it is full.
-pub(super) struct Pool {
+pub(in crate::commands) struct Pool {
     /// Name of the things in the pool, in the plural.
     what: &'static str,
     limit: usize,
@@ -32,16 +32,16 @@ pub(super) struct Pool {
     advice: &'static str,
 }
 
-pub(super) const SCHEDULES: Pool =
+pub(in crate::commands) const SCHEDULES: Pool =
     Pool { what: "schedules", limit: limits::SCHEDULES_MAX, advice: "delete a schedule first" };
-pub(super) const SECRETS: Pool =
+pub(in crate::commands) const SECRETS: Pool =
     Pool { what: "secrets", limit: limits::SECRETS_MAX, advice: "delete a secret first" };
-pub(super) const FILES: Pool = Pool {
+pub(in crate::commands) const FILES: Pool = Pool {
     what: "bytes of files in all fleets",
     limit: limits::BUNDLES_BYTES_MAX,
     advice: "let its changes finish, and try again in a minute, when unused files are gone",
 };
-pub(super) const PURGES: Pool = Pool {
+pub(in crate::commands) const PURGES: Pool = Pool {
     what: "purges that wait for nodes",
     limit: limits::HOMES_REMEMBERED_MAX,
     advice: "let an admin bring back or remove the nodes that are down",
@@ -53,7 +53,7 @@ fn shares_of(state: &State, fleet: &FleetName) -> usize {
 
 impl Pool {
     /// Checks an addition by `fleet`, after which the pool holds `total` and the fleet `own`.
-    pub(super) fn check(
+    pub(in crate::commands) fn check(
         &self,
         state: &State,
         rules: u32,

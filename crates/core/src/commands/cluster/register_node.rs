@@ -13,7 +13,7 @@ use alloc::{string::String, vec::Vec};
 use fleet_types::{AgentClass, Epoch, NodeId};
 
 use crate::{
-    commands::{Apply, Context, Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, agents::evict_agents},
     model::{Agent, Cause, EventKind, NodeReport, NodeStatus},
     rejection::Rejection,
     rules::{

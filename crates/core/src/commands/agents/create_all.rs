@@ -12,8 +12,9 @@ use fleet_types::{
 
 use crate::{
     commands::{
-        Admission, AgentDraft, Apply, Context, CreateFleet, Outcome, admission, bounds,
-        create_agents, create_fleet,
+        Admission, AgentDraft, Apply, Context, CreateFleet, Outcome,
+        agents::{admission, create_agents, create_fleet},
+        hosting::bounds,
     },
     model::Models,
     rejection::Rejection,

@@ -18,7 +18,7 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use fleet_types::{AgentId, Revision, SecretName};
 
 use crate::{
-    commands::{Apply, Context, Outcome, SetSecret, check_secret_authority, edit::Edit},
+    commands::{Apply, Context, Outcome, SetSecret, check_secret_authority, rollouts::edit::Edit},
     model::{Agent, AgentSpec, Bot, ChangeState, Lifecycle, Rollout, Secret, secret_value_part},
     rejection::{FleetRejection, Rejection},
     rules::RULES_OF_HOSTING,

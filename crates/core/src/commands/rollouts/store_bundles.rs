@@ -6,7 +6,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use crate::{
-    commands::{Apply, Context, Outcome, shares},
+    commands::{Apply, Context, Outcome, hosting::shares},
     model::Bundle,
     rejection::Rejection,
     rules::RULES_OF_BUNDLES,

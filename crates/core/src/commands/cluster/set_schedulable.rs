@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use fleet_types::{AgentClass, AgentId, NodeId};
 
 use crate::{
-    commands::{Apply, Context, Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, agents::evict_agents},
     model::{Agent, Cause, Drain, EventKind, NodeStatus, Schedulable, accepts_agents},
     rejection::Rejection,
     rules::RULES_OF_FIRST_RELEASE,

@@ -18,7 +18,7 @@ use crate::{
 const HOUR_MS: u64 = 3_600 * 1_000;
 
 /// Returns the place that the new task of `caller` for `recipient` gets, or the refusal.
-pub(super) fn check(
+pub(in crate::commands) fn check(
     state: &State,
     caller: &AgentId,
     recipient: &AgentId,

@@ -7,7 +7,7 @@ use fleet_types::{AgentId, AgentName, FleetName, Generation, Revision, TaskId, T
 use crate::{
     commands::{
         Apply, Context, Outcome,
-        submit_tasks::{check_predecessors, check_queues, live_agent},
+        tasks::submit_tasks::{check_predecessors, check_queues, live_agent},
     },
     model::{
         Agent, Attempt, AttemptEnd, Task, TaskArchive, TaskReason, TaskState, TextKey, TokenCounts,
@@ -190,7 +190,7 @@ impl Apply for RetryTasks {
             Ok(member.map_or_else(|| live_agent(state, &task.agent), Ok)?.id.clone())
         });
         let agents: Vec<AgentId> = agents.collect::<Result<_, Rejection>>()?;
-        super::bounds::check_tasks(state, &self.fleet, agents.len())?;
+        crate::commands::hosting::bounds::check_tasks(state, &self.fleet, agents.len())?;
         check_queues(state, &first.terms, &agents, context.rules)?;
 
         for task in tasks {

@@ -10,7 +10,7 @@ use fleet_types::{AgentClass, AgentId, Epoch, Generation, NodeId};
 
 use crate::{
     capacity::asked,
-    commands::{Apply, Context, Outcome, evict_agents},
+    commands::{Apply, Context, Outcome, agents::evict_agents},
     constraints::matches,
     model::{Agent, Cause, EventKind, Evidence, Lifecycle, accepts_agents},
     rejection::Rejection,

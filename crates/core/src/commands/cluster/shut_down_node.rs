@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use fleet_types::{Epoch, NodeId, limits::EVICTIONS_MAX};
 
 use crate::{
-    commands::{Apply, Context, Eviction, Outcome, evict_agents},
+    commands::{Apply, Context, Eviction, Outcome, agents::evict_agents},
     model::{Agent, Cause},
     rejection::Rejection,
     rules::RULES_OF_SHUTDOWN,

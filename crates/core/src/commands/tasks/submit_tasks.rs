@@ -10,7 +10,7 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::{Apply, Context, Outcome, delegation},
+    commands::{Apply, Context, Outcome, tasks::delegation},
     model::{Agent, Delegation, Lifecycle, Task, TaskState, TaskTerms, TextKey},
     rejection::{Rejection, TaskRejection},
     rules::RULES_OF_TASKS,
@@ -52,7 +52,7 @@ const RESERVE: usize = 5_000;
 const RESERVE_PER_FLEET: usize = 10;
 
 /// Refuses more tasks for these agents than the queues hold.
-pub(super) fn check_queues(
+pub(in crate::commands) fn check_queues(
     state: &State,
     terms: &TaskTerms,
     agents: &[AgentId],
@@ -76,7 +76,7 @@ pub(super) fn check_queues(
 }
 
 /// Refuses a task that could never get the results that it waits for.
-pub(super) fn check_predecessors(
+pub(in crate::commands) fn check_predecessors(
     state: &State,
     fleet: &FleetName,
     terms: &TaskTerms,
@@ -97,7 +97,10 @@ pub(super) fn check_predecessors(
 }
 
 /// Returns an agent that is not being deleted.
-pub(super) fn live_agent<'a>(state: &'a State, id: &AgentId) -> Result<&'a Agent, Rejection> {
+pub(in crate::commands) fn live_agent<'a>(
+    state: &'a State,
+    id: &AgentId,
+) -> Result<&'a Agent, Rejection> {
     let agent = state.require_agent(id)?;
     let is_live = agent.lifecycle == Lifecycle::Live;
     is_live.then_some(agent).ok_or_else(|| Rejection::AgentDeleting(id.clone()))
@@ -213,7 +216,7 @@ impl Apply for SubmitTasks {
         let delegate = |caller| delegation::check(state, caller, &agents[0], self, context);
         let delegation = self.caller.as_ref().map(delegate).transpose()?;
         check_predecessors(state, &self.fleet, &self.terms)?;
-        super::bounds::check_tasks(state, &self.fleet, agents.len())?;
+        crate::commands::hosting::bounds::check_tasks(state, &self.fleet, agents.len())?;
         check_queues(state, &self.terms, &agents, context.rules)?;
         state.check_text_room(&self.fleet, self.sealed.len())?;
 

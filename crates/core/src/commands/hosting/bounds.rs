@@ -167,7 +167,7 @@ fn check_keys(
 }
 
 /// Checks the settings that a fleet gives its agents.
-pub(super) fn check_defaults(
+pub(in crate::commands) fn check_defaults(
     state: &State,
     fleet: &FleetName,
     models: &Models,
@@ -190,7 +190,7 @@ pub(super) fn check_defaults(
 }
 
 /// Checks new agents for a fleet that has or gets `models`.
-pub(super) fn check_new_agents(
+pub(in crate::commands) fn check_new_agents(
     state: &State,
     fleet: &FleetName,
     models: &Models,
@@ -209,7 +209,10 @@ pub(super) fn check_new_agents(
 }
 
 /// Checks a fleet after an edit or an undo.
-pub(super) fn check_edited(state: &State, draft: &FleetDraft<'_>) -> Result<(), Rejection> {
+pub(in crate::commands) fn check_edited(
+    state: &State,
+    draft: &FleetDraft<'_>,
+) -> Result<(), Rejection> {
     let Fleet { name, models, priority, secrets, .. } = &draft.fleet;
     let Some(bounds) = &models.bounds else { return Ok(()) };
     check_defaults(state, name, models, *priority, secrets)?;
@@ -222,7 +225,11 @@ pub(super) fn check_edited(state: &State, draft: &FleetDraft<'_>) -> Result<(), 
 }
 
 /// Checks that a fleet may have `more` waiting tasks.
-pub(super) fn check_tasks(state: &State, fleet: &FleetName, more: usize) -> Result<(), Rejection> {
+pub(in crate::commands) fn check_tasks(
+    state: &State,
+    fleet: &FleetName,
+    more: usize,
+) -> Result<(), Rejection> {
     let most: u32 =
         state.fleets().get(fleet).and_then(Fleet::bounds).map_or(0, |it| it.waiting_tasks);
     let count: usize = state.count_waiting_tasks(fleet) as usize + more;

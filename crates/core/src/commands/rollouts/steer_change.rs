@@ -5,7 +5,11 @@ use alloc::{format, string::String, sync::Arc};
 use fleet_types::{AgentId, FleetName, Revision, SecretName, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome, Rehearsed, edit::Edit, evict_agents, single_change},
+    commands::{
+        Apply, Context, Outcome, Rehearsed,
+        agents::evict_agents,
+        rollouts::{edit::Edit, single_change},
+    },
     model::{Agent, AgentSpec, Cause, ChangeState, EventKind, Fleet, Parts, Rollout},
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
@@ -196,7 +200,7 @@ impl FleetDraft<'_> {
     }
 
     /// Begins the change that takes another change back, and returns the new change's number.
-    pub(super) fn undo(
+    pub(in crate::commands) fn undo(
         &mut self,
         state: &State,
         change: &Rollout,
@@ -228,7 +232,7 @@ impl FleetDraft<'_> {
         }
         edit.fleet = Some(fleet);
         let undo: Option<u64> = self.edit(&edit, now)?;
-        super::bounds::check_edited(state, self)?;
+        crate::commands::hosting::bounds::check_edited(state, self)?;
         undo.ok_or(Rejection::NothingToUndo { fleet: name, number })
     }
 }

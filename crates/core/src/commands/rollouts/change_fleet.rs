@@ -13,7 +13,11 @@ use fleet_types::{
 };
 
 use crate::{
-    commands::{Apply, Context, Outcome, create_agents, create_fleet, edit::Edit, single_change},
+    commands::{
+        Apply, Context, Outcome,
+        agents::{create_agents, create_fleet},
+        rollouts::{edit::Edit, single_change},
+    },
     model::{
         Agent, AgentSpec, ChangeState, Desired, FieldCost, Fleet, FleetSpec, Lifecycle, Models,
         Settings, Shared, Wants,
@@ -192,7 +196,7 @@ impl ChangeFleet {
             form_of: None,
         };
         let number = draft.edit(&edit, now)?;
-        super::bounds::check_edited(state, &draft)?;
+        crate::commands::hosting::bounds::check_edited(state, &draft)?;
         Ok(Rehearsed { draft, number })
     }
 }

@@ -97,7 +97,7 @@ fn written_fleets(operation: &Operation) -> BTreeSet<&FleetName> {
 }
 
 /// Refuses the write of an apply that has lost a claim.
-pub(super) fn check(state: &State, command: &Command) -> Result<(), Rejection> {
+pub(in crate::commands) fn check(state: &State, command: &Command) -> Result<(), Rejection> {
     let Some(planned_at) = command.planned_at else { return Ok(()) };
     let mut fleets = written_fleets(&command.operation).into_iter();
     match fleets.find(|fleet| state.claim(fleet).since > planned_at) {
@@ -107,7 +107,7 @@ pub(super) fn check(state: &State, command: &Command) -> Result<(), Rejection> {
 }
 
 /// Brings the claims in step with a command that has taken effect.
-pub(super) fn note(state: &mut State, command: &Command, revision: Revision) {
+pub(in crate::commands) fn note(state: &mut State, command: &Command, revision: Revision) {
     let is_claimed = |fleet: &&FleetName| state.claim(fleet).digest != 0;
     let ended: Vec<&FleetName> = match &command.operation {
         Operation::DeleteFleet(op) => [&op.fleet].into(),

@@ -5,7 +5,7 @@
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome, evict_agents::keep_choice},
+    commands::{Apply, Context, Outcome, agents::evict_agents::keep_choice},
     model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
     rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE, needed_if},

@@ -18,7 +18,7 @@ fn refuse(fleet: &FleetName, action: impl Into<String>) -> Result<(), Rejection>
     Err(FleetRejection::NeedsAdmin(action.into()).of(fleet))
 }
 
-pub(super) fn is_bounded(state: &State, fleet: &FleetName) -> bool {
+pub(in crate::commands) fn is_bounded(state: &State, fleet: &FleetName) -> bool {
     state.tenancy(fleet).is_some_and(|it| it.is_bounded)
 }
 

@@ -5,7 +5,7 @@ use alloc::string::String;
 use fleet_types::{Revision, ScheduleName, Timestamp};
 
 use crate::{
-    commands::{Apply, Context, Outcome, SubmitTasks, shares},
+    commands::{Apply, Context, Outcome, SubmitTasks, hosting::shares},
     model::{Schedule, ScheduleKey, ScheduleTerms, Task},
     rejection::{Rejection, TaskRejection},
     rules::RULES_OF_TASKS,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use fleet_types::{AgentId, Epoch, NodeId};
 
 use crate::{
-    commands::{Apply, Context, DeleteAgent, Outcome, shares},
+    commands::{Apply, Context, DeleteAgent, Outcome, hosting::shares},
     model::{NodeStatus, Purge},
     rejection::Rejection,
     rules::RULES_OF_DESCENT,

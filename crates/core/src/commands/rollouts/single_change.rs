@@ -11,9 +11,11 @@ use crate::{
     commands::{
         ChangeFleet, ChangeStep, ChangedAgent, Context, Outcome, RollAgents, RolledAgent,
         SetSecret, SteerChange,
-        change_fleet::{keep_version, latest_change},
-        evict_agents,
-        steer_change::has_version,
+        agents::evict_agents,
+        rollouts::{
+            change_fleet::{keep_version, latest_change},
+            steer_change::has_version,
+        },
     },
     model::{
         Agent, Cause, Change, ChangeState, Cost, EventKind, Fleet, FleetDefinition, Secret,

@@ -153,7 +153,7 @@ impl SubmitTasks {
     }
 
     /// Returns the agents from the recipient to `caller` if each of them would wait for the next.
-    pub(super) fn waiting_path(
+    pub(in crate::commands) fn waiting_path(
         &self,
         state: &State,
         rules: u32,

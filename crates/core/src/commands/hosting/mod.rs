@@ -1,0 +1,11 @@
+//! Fleets that belong to other people: their bounds, bots and usage, and the domain.
+
+pub(super) mod authority;
+pub(super) mod bounds;
+pub(super) mod edit_bot;
+pub(super) mod purge_fleet;
+pub(crate) mod record_usage;
+pub(crate) mod separate_fleets;
+pub(super) mod shares;
+pub(super) mod site;
+pub(super) mod suspension;
