@@ -3,7 +3,7 @@
 use std::{pin::Pin, time::Duration};
 
 use fleet_client::connect_node;
-use fleet_control::leader::copies::{Found, ReadPermit, home_source};
+use fleet_control::leader::homes::copies::{Found, ReadPermit, home_source};
 use fleet_core::{
     AcceptHome, Agent, FleetRejection, NodeStatus, Operation, PurgeHome, Rejection, State,
     commands::{NoteWrites, WritesNote},

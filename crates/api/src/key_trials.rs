@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_control::leader::trials::{Trials, pending};
+use fleet_control::leader::hosting::trials::{Trials, pending};
 use fleet_proto::v1::{SetSecretResponse, model_trial::State as Verdict};
 use fleet_types::{FleetName, SecretName};
 use tokio::time::{Instant, timeout_at};

@@ -57,10 +57,9 @@ use std::sync::{
 
 use fleet_client::Identity;
 use fleet_control::{
-    auth::pki::Authority,
-    auth::request_ids::stored_id,
+    auth::{pki::Authority, request_ids::stored_id},
     data_dir::VoterSecrets,
-    leader::{Copies, Meters, Observed, driver::Driver, links::Links},
+    leader::{Copies, Meters, Observed, cluster::links::Links, driver::Driver},
     lease::table::Leases,
     proposer::{Proposer, not_leader},
 };

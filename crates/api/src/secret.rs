@@ -11,7 +11,7 @@ use fleet_control::{
         recovery_code::RecoveryCode,
         sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
-    leader::keys::{Replacement, Tally},
+    leader::cluster::keys::{Replacement, Tally},
     proposer::{Build, SMALL, is_by_admin, voter_too_old},
 };
 use fleet_core::{

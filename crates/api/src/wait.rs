@@ -56,7 +56,7 @@ impl Leader {
             && trial.state() == v1::model_trial::State::Answered
             && trials.is_some_and(|it| it.try_gateway(state, agent))
         {
-            *trial = fleet_control::leader::trials::pending();
+            *trial = fleet_control::leader::hosting::trials::pending();
         }
         for_role(shown, self.role)
     }

@@ -25,7 +25,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/manifest/src/refusal.rs",
     "crates/control/src/auth",
     "crates/control/src/network",
-    "crates/control/src/leader/keys.rs",
+    "crates/control/src/leader/cluster/keys.rs",
     "crates/control/src/leader/tasks/cron.rs",
     "crates/control/src/leader/tasks/files",
     "crates/client/src/task_files.rs",

@@ -9,7 +9,7 @@ use std::{
 use fleet_client::{GrantToken, Identity, Link, connect_any_member, connect_node, with_token};
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
-    leader::{driver::Driver, keys::Replacement},
+    leader::{cluster::keys::Replacement, driver::Driver},
 };
 use fleet_core::{NodeAddress, scheduler::healing::Signs};
 use fleet_definition::models::entry_key;

@@ -1,6 +1,6 @@
 //! Restores the HOME of one agent, without giving a worker the secrets of the target.
 
-use fleet_control::leader::{
+use fleet_control::leader::homes::{
     backups::UpNode,
     copies::{ReadPermit, home_source},
 };

@@ -9,7 +9,7 @@ use fleet_control::{
         retention::indispensable,
         upkeep::with_listed_losses,
     },
-    leader::backups::UpNode,
+    leader::homes::backups::UpNode,
 };
 use fleet_core::{
     Agent, Desired, Operation, Rejection, State,

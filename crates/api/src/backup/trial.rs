@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fleet_control::{
     backup::repository::{Restic, ResticError, open_or_create},
-    leader::backups::{NODES_AT_ONCE, UpNode},
+    leader::homes::backups::{NODES_AT_ONCE, UpNode},
 };
 use fleet_core::{Role, State};
 use fleet_proto::{

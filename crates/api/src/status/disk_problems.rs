@@ -1,6 +1,6 @@
 //! Finds the problems about the room on disks, and about damage.
 
-use fleet_control::{auth::caller::Caller, leader::copies::Copies};
+use fleet_control::{auth::caller::Caller, leader::homes::copies::Copies};
 use fleet_core::{Agent, Node, NodeReport, NodeStatus, State};
 use fleet_proto::{host::DiskRoom, resource, v1::Problem};
 use fleet_types::{AgentId, units::rounded_size};

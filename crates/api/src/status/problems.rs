@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fleet_control::leader::driver::Trouble;
 use fleet_control::{
     auth::caller::Caller,
-    leader::{Observed, copies::Lagging, links::Findings},
+    leader::{Observed, cluster::links::Findings, homes::copies::Lagging},
     lease::machines::Instability,
     network::ports,
 };

@@ -1,28 +1,13 @@
 //! The tasks that run only on the leader, and decide where agents run.
 //!
-//! Read [`Leader::run`] first, which starts one task for each file:
+//! Read [`Leader::run`] first, which starts the loops of these folders:
 //!
-//! - `fencing.rs` fences silent nodes, and places their agents elsewhere.
-//! - `healing.rs` takes agents and the lead away from sick nodes.
-//! - `relocation.rs` lets failing agents try other nodes.
-//! - `uncopied.rs` records which agents acknowledge without a copy.
-//! - `outages.rs` records times without a majority.
-//! - `placing.rs` places waiting agents.
-//! - `evictions.rs` asks agents to leave their nodes, for drains and balance. `balance.rs` finds
-//!   the idle agents for the latter.
-//! - `voters.rs` keeps the number of voters.
-//! - `raft_members.rs` keeps the members of Raft in step with the nodes.
-//! - `backups/` makes backups to the target.
+//! - `cluster/` fences silent and sick nodes, and keeps the voters.
+//! - `agents/` places and moves agents, and talks to the hosts.
+//! - `homes/` decides which nodes keep copies of the HOMEs, and makes backups.
+//! - `rollouts/` gives agents their new definitions.
 //! - `tasks/` gives tasks to agents, and fires schedules.
-//! - `usage.rs` commits the tokens that agents have used, and `ledger.rs` sums them up.
-//! - `trials.rs` lets nodes try new keys, and the models of bots.
-//! - `purges.rs` carries the purges of fleets through.
-//! - `links.rs` looks for blocked ports and wrong clocks.
-//! - `signs/` collects the measurements that show a sick node.
-//! - `hosts/` assigns agents to the hosts, and receives their reports.
-//!
-//! `copies/` decides which nodes keep copies of the HOMEs, `host_view.rs` which agents take
-//! new settings while they run. `meeting.rs` finds the nodes after a recovery.
+//! - `hosting/` counts usage, tries models, and purges fleets.
 //!
 //! `driver/` wakes the tasks, and notices those that hang or keep failing.
 //! Each task reads the state, calls a pure function of `fleet_core`, and proposes the result as a
@@ -30,50 +15,40 @@
 //!
 //! This folder may import `registration` and the folders before it.
 
-pub mod backups;
-mod balance;
-mod changes;
-pub mod copies;
+mod agents;
+pub mod cluster;
 pub mod driver;
-mod evictions;
-mod fencing;
-mod healing;
-mod host_view;
-mod hosts;
-pub mod keys;
-mod ledger;
-pub mod links;
-mod meeting;
-mod outages;
-mod placing;
-mod purges;
-mod raft_members;
-mod relocation;
-mod signs;
+pub mod homes;
+pub mod hosting;
+mod rollouts;
 pub mod tasks;
-pub mod trials;
-mod uncopied;
-mod usage;
-mod voters;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-pub use copies::Copies;
-pub use evictions::count_moving;
+pub use agents::{evictions::count_moving, hosts::observations::Observed};
+pub use cluster::healing::Remedies;
 use fleet_client::Identity;
 use fleet_core::State;
 use fleet_definition::Runtimes;
 use fleet_raft::Node;
 use fleet_runtime::Timers;
 use fleet_types::LeaseTiming;
-pub use healing::Remedies;
-pub use host_view::HostView;
-pub use hosts::observations::Observed;
-pub use ledger::{Ledger, Spending};
+pub use homes::copies::Copies;
+pub use hosting::{
+    ledger::{Ledger, Spending},
+    usage::Meters,
+};
+pub use rollouts::host_view::HostView;
 use tokio::task::JoinSet;
-pub use usage::Meters;
 
-use self::driver::{Driver, Duty, Rhythm, Topic};
+use self::{
+    agents::{evictions, hosts, placing, relocation},
+    cluster::{fencing, healing, keys, links, meeting, outages, raft_members, signs, voters},
+    driver::{Driver, Duty, Rhythm, Topic},
+    homes::{backups, copies, uncopied},
+    hosting::{purges, usage},
+    rollouts::changes,
+};
 use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 
 /// Pause before a failed step is tried again.

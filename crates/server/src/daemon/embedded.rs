@@ -9,7 +9,7 @@ use anyhow::Result;
 use fleet_client::Identity;
 use fleet_control::{
     data_dir::{DataDir, NodeFile},
-    leader::{driver::Driver, keys::Replacement},
+    leader::{cluster::keys::Replacement, driver::Driver},
     lease::table::Leases,
 };
 use fleet_core::scheduler::healing::Signs;

@@ -1,7 +1,7 @@
 //! Continues a cluster from a backup, on a machine that is no node yet.
 //!
 //! The machine gets the keys of the voters and becomes the only voter. The other nodes come back by
-//! themselves, because they accept its certificate; see `leader/meeting.rs`.
+//! themselves, because they accept its certificate; see `leader/cluster/meeting.rs`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

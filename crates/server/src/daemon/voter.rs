@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use fleet_api::{Api, shutdown::FinishedNodes};
 use fleet_client::connect_node;
 use fleet_control::{
-    leader::{Copies, Leader, Meters, Observed, driver::Driver, links::Links},
+    leader::{Copies, Leader, Meters, Observed, cluster::links::Links, driver::Driver},
     lease::table::Leases,
     proposer::Proposer,
 };

@@ -1,0 +1,127 @@
+//! Fences silent nodes and places their agents elsewhere, both in the same log entry.
+//!
+//! Agents of classes that outlast the first fence follow later. This task also ends holds, which
+//! delay fences.
+
+use std::time::Duration;
+
+use fleet_core::{
+    Evidence, HoldChange, HoldNode, Node, NodeStatus, Operation, RULES_OF_DESCENT,
+    RULES_OF_HOME_COPIES,
+    scheduler::failover::{self, KnownAt},
+};
+use fleet_mutants::{Mutant, planted};
+use fleet_runtime::clock;
+use fleet_types::Timestamp;
+use tonic::Code;
+
+use crate::{
+    leader::{
+        Leader, RETRY,
+        driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+    },
+    lease::table::OverdueNode,
+};
+
+/// Pause between two checks while the time of the next fence or the end of a hold is unknown.
+const POLL: Duration = Duration::from_millis(100);
+
+pub(in crate::leader) const RHYTHM: Rhythm =
+    Rhythm::new("fencing of silent nodes", &[Topic::Nodes]).stretched(20, POLL);
+
+pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
+    loop {
+        if planted(Mutant::FencingHangs) {
+            std::future::pending::<()>().await;
+        }
+        let (overdue, next_ms) =
+            leader.raft.read(|state| leader.leases.overdue(state, &leader.timing));
+        for node in &overdue {
+            fence(&leader, &mut duty, *node).await;
+        }
+        for (node, since) in leader.raft.read(|s| leader.leases.ended_holds(s, &leader.timing)) {
+            let change = HoldChange::End { since };
+            let operation = Operation::HoldNode(HoldNode { node, change });
+            match duty.wait(leader.proposer.submit(operation)).await {
+                Ok(_) => tracing::info!(node.id = node.0, "ended the hold of a node"),
+                Err(status) => {
+                    duty.fail(fleet_client::cause(&status));
+                    tracing::warn!(
+                        node.id = node.0,
+                        status = fleet_client::cause(&status),
+                        "could not end the hold of a node"
+                    )
+                }
+            }
+        }
+        let is_ending = |node: &Node| node.hold.is_some_and(|hold| hold.ending);
+        let must_poll =
+            !overdue.is_empty() || leader.raft.read(|state| state.nodes().values().any(is_ending));
+        let left = next_ms.map_or(POLL, Duration::from_millis);
+        // Leases use the raw clock, against which NTP may slow the timers. So wake early, and read
+        // that clock again.
+        let pause = if must_poll { POLL } else { (left * 3 / 4).clamp(POLL, FULL_PASS) };
+        duty.rest(Next::Deadline(pause.min(left).max(Duration::from_millis(1)))).await;
+    }
+}
+
+/// Proposes the fence until it is committed or pointless.
+///
+/// Waiting is safe, because the leader no longer renews the lease of this epoch.
+async fn fence(leader: &Leader, duty: &mut Duty, overdue: OverdueNode) {
+    let OverdueNode { node, epoch, waited_ms, reach } = overdue;
+    let left = leader.raft.read(|state| {
+        let known = state.nodes().get(&node);
+        known.map_or_else(clock::now, |it| leader.leases.ran_until(it, reach, &leader.timing))
+    });
+    let others = leader.raft.read(|state| {
+        let suspected = leader.leases.suspected_lost(state, &leader.timing);
+        let others = state.nodes().values().filter(|it| it.status == NodeStatus::Active);
+        let others = others.map(|it| it.id).filter(|id| *id != node && !suspected.contains(id));
+        others.collect()
+    });
+    duty.wait(leader.copies.refresh_after_loss(others)).await;
+    loop {
+        let evidence = Evidence::LeaseExpired { waited_ms };
+        let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
+        let (mut fence, agents) = leader.raft.read(|state| {
+            let suspected = leader.leases.suspected_lost(state, &leader.timing).len();
+            let lost = state.placed_on(node).chain(state.unplaced());
+            let homes = has_copies.then(|| leader.copies.known(state, lost));
+            let homes = homes.as_ref().map(|homes| KnownAt { homes, left });
+            let fence = failover::fence(state, node, epoch, evidence, reach, suspected, homes);
+            (fence, state.placed_on(node).len())
+        });
+        if leader.raft.rules() < RULES_OF_DESCENT {
+            fence.left = Timestamp(0);
+        }
+        let paused = fence.paused;
+        let operation = Operation::FenceNode(fence);
+        match duty.wait(leader.proposer.submit(operation)).await {
+            Ok(_) => {
+                tracing::warn!(
+                    node.id = node.0,
+                    lease.epoch = epoch.0,
+                    waited_ms,
+                    agents,
+                    up_to = %reach,
+                    paused,
+                    "fenced a node; its agents up to that class are placed elsewhere unless \
+                     failover is paused"
+                );
+                return;
+            }
+            // The node has registered under another epoch, or was removed.
+            Err(status) if matches!(status.code(), Code::Aborted | Code::NotFound) => return,
+            Err(status) => {
+                duty.fail(fleet_client::cause(&status));
+                tracing::warn!(
+                    node.id = node.0,
+                    status = fleet_client::cause(&status),
+                    "could not fence the node; trying again"
+                );
+                tokio::time::sleep(RETRY).await;
+            }
+        }
+    }
+}
