@@ -58,7 +58,7 @@ fn is_by(caller: &str, name: &str) -> bool {
     caller == name || login.is_some_and(|(grant, person)| grant == name || person == name)
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AuditService for Api {
     async fn list_audit_entries(
         &self,

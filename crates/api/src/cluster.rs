@@ -208,7 +208,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ClusterService for Api {
     async fn list_runtimes(
         &self,

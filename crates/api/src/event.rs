@@ -72,7 +72,7 @@ fn given<'a, T>(
     if text.is_empty() { Ok(None) } else { parse(text).map(Some) }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl EventService for Api {
     async fn list_events(
         &self,

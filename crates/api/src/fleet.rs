@@ -186,7 +186,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl FleetService for Api {
     async fn create_fleet(
         &self,

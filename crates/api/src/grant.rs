@@ -163,7 +163,7 @@ fn open_ways(state: &State) -> Vec<String> {
     (has_workers && has_backups).then(|| why.to_owned()).into_iter().collect()
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl GrantService for Api {
     async fn create_grant(
         &self,

@@ -294,7 +294,7 @@ impl Api {
 
 type Parts = Pin<Box<dyn Stream<Item = Result<ExportHomeResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl HomeService for Api {
     async fn list_homes(
         &self,

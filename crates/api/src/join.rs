@@ -167,7 +167,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl JoinService for Api {
     async fn check_join(
         &self,

@@ -115,7 +115,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ScheduleService for Api {
     async fn set_schedule(
         &self,

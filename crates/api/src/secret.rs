@@ -123,7 +123,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl SecretService for Api {
     async fn set_secret(
         &self,

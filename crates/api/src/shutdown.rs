@@ -69,7 +69,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ShutdownService for Api {
     async fn shut_down(
         &self,

@@ -41,7 +41,7 @@ fn ttl_ms(request: &CreateTokenRequest) -> Result<u64, Status> {
     })
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl TokenService for Api {
     async fn create_token(
         &self,

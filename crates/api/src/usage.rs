@@ -147,7 +147,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl UsageService for Api {
     async fn list_usage(
         &self,

@@ -213,7 +213,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl WaitService for Service {
     async fn wait_for_agents(
         &self,

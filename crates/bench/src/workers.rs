@@ -84,7 +84,7 @@ impl Faces {
 /// An agent host that accepts assignments and reports nothing.
 struct Quiet;
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentHostService for Quiet {
     async fn assign(&self, _: Request<AssignRequest>) -> Result<Response<AssignResponse>, Status> {
         Ok(Response::new(AssignResponse {}))

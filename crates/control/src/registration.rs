@@ -263,7 +263,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl RegistrationService for Service {
     async fn register(
         &self,

@@ -344,7 +344,7 @@ impl Call {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl HomeCopyService for HomeService {
     type SyncStream = ReceiverStream<Result<SyncResponse, Status>>;
 

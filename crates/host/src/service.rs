@@ -125,7 +125,7 @@ fn lagged() -> Result<WatchObservedResponse, Status> {
     Err(Status::out_of_range("too slow; watch again"))
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentHostService for Service {
     async fn assign(
         &self,

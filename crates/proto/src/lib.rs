@@ -61,6 +61,7 @@ mod generated {
     }
 }
 
+pub use fleet_macros::service;
 pub use generated::fleet::{
     internal::{
         home::v1 as home, host::v1 as host, lease::v1 as lease, raft::v1 as raft,

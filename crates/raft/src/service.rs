@@ -112,7 +112,7 @@ fn put_appended(result: openraft::raft::AppendResult<TypeConfig>) -> wire::Appen
 
 type Answers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl RaftService for Service {
     type AppendEntriesStream = Answers;
 

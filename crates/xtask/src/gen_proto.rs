@@ -23,7 +23,8 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// Lets the generated calls use the types of `crates/proto/src/codec.rs`, which gives the reason.
+/// Lets the generated calls use the types of `crates/proto/src/codec.rs` and the attribute of
+/// `crates/macros`. Both places give their reason.
 fn share_code_of_calls(descriptors: &FileDescriptorSet, out: &Path) -> Result<()> {
     const CLIENT: [&str; 2] = [
         "self.inner.unary(req, path, codec).await",
@@ -44,6 +45,7 @@ fn share_code_of_calls(descriptors: &FileDescriptorSet, out: &Path) -> Result<()
         let file: PathBuf = out.join(format!("{package}.rs"));
         let code: String = fs::read_to_string(&file)?;
         let code: String = code.replace(CLIENT[0], CLIENT[1]).replace(SERVER[0], SERVER[1]);
+        let code: String = code.replace("#[async_trait]", "#[crate::service]");
         let names: String = Vec::from_iter(names).join(",\n    ");
         fs::write(file, format!("{code}crate::codec::messages_of_calls!(\n    {names},\n);\n"))?;
     }

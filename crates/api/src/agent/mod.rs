@@ -121,7 +121,7 @@ fn collect_exactly<T>(
     Ok(all)
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentService for Api {
     async fn create_agent(
         &self,

@@ -67,7 +67,7 @@ fn send(head: Vec<u8>, state: File, pieces: &Pieces) {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl BackupService for Api {
     async fn set_backup_target(
         &self,

@@ -159,7 +159,7 @@ impl ChangeTurns {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ChangeService for Api {
     async fn update_agent(
         &self,

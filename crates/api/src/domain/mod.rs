@@ -109,7 +109,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl DomainService for Api {
     async fn set_domain(
         &self,

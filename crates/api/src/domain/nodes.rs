@@ -93,7 +93,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl SiteService for Api {
     async fn get_site(&self, request: Request<GetSiteRequest>) -> Answer<GetSiteResponse> {
         self.site_of_caller(&request).await.map(Response::new)

@@ -48,7 +48,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl HostingService for Api {
     async fn get_bot_form(
         &self,

@@ -198,7 +198,7 @@ impl Manifests {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ManifestService for Manifests {
     async fn plan_manifest(
         &self,

@@ -138,7 +138,7 @@ fn deadline(request: &DrainNodeRequest) -> Result<Option<Timestamp>, Status> {
     Ok(Some(clock::now().plus_ms(after_ms)))
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl NodeService for Api {
     async fn get_node(
         &self,

@@ -153,7 +153,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl TaskService for Api {
     async fn submit_task(
         &self,

@@ -130,7 +130,7 @@ impl Known {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ChangeService for Cluster {
     async fn update_agent(
         &self,
@@ -203,7 +203,7 @@ impl ChangeService for Cluster {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl FleetService for Cluster {
     async fn get_fleet(
         &self,
@@ -223,7 +223,7 @@ impl FleetService for Cluster {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentService for Cluster {
     type TailAgentLogsStream =
         Pin<Box<dyn Stream<Item = Result<TailAgentLogsResponse, Status>> + Send>>;

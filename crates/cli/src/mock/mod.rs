@@ -42,9 +42,8 @@ pub fn serve(add: impl FnOnce(&mut RoutesBuilder)) -> Client {
 /// Defines calls that a test does not need.
 macro_rules! unused {
     ($($method:ident $request:ident $response:ident)*) => {
-        $(fn $method<'a, 'b>(&'a self, _: Request<$request>)
-            -> Pin<Box<dyn Future<Output = Result<Response<$response>, Status>> + Send + 'b>>
-        where 'a: 'b, Self: 'b {
+        $(fn $method(&self, _: Request<$request>)
+            -> Pin<Box<dyn Future<Output = Result<Response<$response>, Status>> + Send + '_>> {
             Box::pin(async { Err(Status::unimplemented("")) })
         })*
     };

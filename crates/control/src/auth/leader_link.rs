@@ -137,7 +137,7 @@ impl LeaderLink {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl LeaderService for LeaderLink {
     async fn get_revision(
         &self,

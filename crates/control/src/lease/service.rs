@@ -101,7 +101,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl LeaseService for Service {
     async fn renew(
         &self,

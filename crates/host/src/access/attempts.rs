@@ -127,7 +127,7 @@ impl Attempts {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AttemptService for Attempts {
     async fn run_attempt(
         &self,

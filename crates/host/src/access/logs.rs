@@ -113,7 +113,7 @@ impl Logs {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl LogService for Logs {
     type TailLogsStream = Answers<TailLogsResponse>;
 

@@ -396,7 +396,7 @@ impl TaskFolder {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl TaskFileService for TaskFiles {
     async fn write_upload(
         &self,

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 
 use super::{Entry, counters::Counters};
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ModelEntryService for Entry {
     async fn set_routes(
         &self,

@@ -673,7 +673,7 @@ pub mod home_copy_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HomeCopyServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait HomeCopyService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Sync method.
         type SyncStream: tonic::codegen::tokio_stream::Stream<

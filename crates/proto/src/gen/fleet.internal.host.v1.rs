@@ -557,7 +557,7 @@ pub mod model_entry_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ModelEntryServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ModelEntryService: std::marker::Send + std::marker::Sync + 'static {
         /// Replaces all routes and budgets of the node.
         async fn set_routes(
@@ -1326,7 +1326,7 @@ pub mod attempt_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AttemptServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait AttemptService: std::marker::Send + std::marker::Sync + 'static {
         /// Begins an attempt unless the host knows it, and waits some seconds for its end.
         async fn run_attempt(
@@ -4358,7 +4358,7 @@ pub mod agent_host_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AgentHostServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait AgentHostService: std::marker::Send + std::marker::Sync + 'static {
         /// Tells the host which agents it should run.
         async fn assign(
@@ -5451,7 +5451,7 @@ pub mod registration_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RegistrationServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait RegistrationService: std::marker::Send + std::marker::Sync + 'static {
         /// Grants the caller a new epoch.
         ///
@@ -5979,7 +5979,7 @@ pub mod shutdown_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ShutdownServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ShutdownService: std::marker::Send + std::marker::Sync + 'static {
         /// Tells the leader that the caller's machine shuts down, so that the leader moves its agents.
         ///
@@ -6289,7 +6289,7 @@ pub mod route_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RouteServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait RouteService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the node on which an agent is placed.
         ///
@@ -6598,7 +6598,7 @@ pub mod log_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LogServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait LogService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the TailLogs method.
         type TailLogsStream: tonic::codegen::tokio_stream::Stream<
@@ -7095,7 +7095,7 @@ pub mod inbox_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with InboxServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait InboxService: std::marker::Send + std::marker::Sync + 'static {
         /// Says whether a request may go straight to its agent.
         async fn check_path(
@@ -7615,7 +7615,7 @@ pub mod leader_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LeaderServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait LeaderService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns a revision that includes every committed command.
         async fn get_revision(
@@ -8534,7 +8534,7 @@ pub mod machine_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MachineServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait MachineService: std::marker::Send + std::marker::Sync + 'static {
         /// Opens a TCP connection to each address, and closes the connection at once.
         async fn try_ports(
@@ -9450,7 +9450,7 @@ pub mod site_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SiteServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait SiteService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the domain, as far as the calling node may know it.
         async fn get_site(
@@ -10381,7 +10381,7 @@ pub mod task_file_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TaskFileServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait TaskFileService: std::marker::Send + std::marker::Sync + 'static {
         /// Adds bytes to an upload on a voter.
         async fn write_upload(

@@ -263,7 +263,7 @@ pub mod lease_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LeaseServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait LeaseService: std::marker::Send + std::marker::Sync + 'static {
         /// Renews the lease under which the calling node may run its agents.
         async fn renew(

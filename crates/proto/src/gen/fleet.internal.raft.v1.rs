@@ -476,7 +476,7 @@ pub mod raft_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait RaftService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the AppendEntries method.
         type AppendEntriesStream: tonic::codegen::tokio_stream::Stream<

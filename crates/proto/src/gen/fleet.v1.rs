@@ -651,7 +651,7 @@ pub mod usage_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with UsageServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait UsageService: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the usage of each agent by day and by model, also of agents that were deleted.
         async fn list_usage(
@@ -1991,7 +1991,7 @@ pub mod fleet_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FleetServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait FleetService: std::marker::Send + std::marker::Sync + 'static {
         /// Creates a fleet without agents.
         async fn create_fleet(
@@ -3788,7 +3788,7 @@ pub mod home_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait HomeService: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the HOME of an agent, its copies, and earlier states, on all nodes that answer.
         async fn list_homes(
@@ -7454,7 +7454,7 @@ pub mod agent_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AgentServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait AgentService: std::marker::Send + std::marker::Sync + 'static {
         /// Creates an agent and places it on a node.
         ///
@@ -9319,7 +9319,7 @@ pub mod backup_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
         /// Sets the target of the backups, and starts the first backup.
         ///
@@ -10355,7 +10355,7 @@ pub mod join_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with JoinServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait JoinService: std::marker::Send + std::marker::Sync + 'static {
         /// Admits a machine that presents a valid join token, and issues its certificate.
         async fn join_cluster(
@@ -12197,7 +12197,7 @@ pub mod node_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodeServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait NodeService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns one node.
         async fn get_node(
@@ -14574,7 +14574,7 @@ pub mod task_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TaskServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait TaskService: std::marker::Send + std::marker::Sync + 'static {
         /// Stores a task for one agent, or a batch with a task for each agent of a group.
         async fn submit_task(
@@ -16572,7 +16572,7 @@ pub mod access_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait AccessService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the OpenConnection method.
         type OpenConnectionStream: tonic::codegen::tokio_stream::Stream<
@@ -17491,7 +17491,7 @@ pub mod audit_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AuditServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait AuditService: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the entries of the audit, the latest first.
         async fn list_audit_entries(
@@ -18713,7 +18713,7 @@ pub mod change_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ChangeServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ChangeService: std::marker::Send + std::marker::Sync + 'static {
         /// Changes the definition of one agent.
         async fn update_agent(
@@ -19865,7 +19865,7 @@ pub mod schedule_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ScheduleServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ScheduleService: std::marker::Send + std::marker::Sync + 'static {
         /// Creates a schedule, or replaces the schedule of that name.
         async fn set_schedule(
@@ -21453,7 +21453,7 @@ pub mod cluster_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ClusterService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the leader, all nodes, and all problems with advice.
         ///
@@ -23285,7 +23285,7 @@ pub mod conversation_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ConversationServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ConversationService: std::marker::Send + std::marker::Sync + 'static {
         /// Lists conversations: those with `wait_time`, and then the others, each the latest first.
         async fn list_conversations(
@@ -24409,7 +24409,7 @@ pub mod domain_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DomainServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait DomainService: std::marker::Send + std::marker::Sync + 'static {
         /// Sets or removes the domain. The leader orders the certificate afterwards; see GetDomain.
         async fn set_domain(
@@ -24933,7 +24933,7 @@ pub mod event_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait EventService: std::marker::Send + std::marker::Sync + 'static {
         /// Lists events, the latest first.
         async fn list_events(
@@ -25753,7 +25753,7 @@ pub mod grant_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with GrantServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait GrantService: std::marker::Send + std::marker::Sync + 'static {
         /// Creates a grant. Needs the role admin.
         ///
@@ -26974,7 +26974,7 @@ pub mod hosting_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HostingServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait HostingService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the settings of a bot that its owner may edit, with the state of the latest edit.
         async fn get_bot_form(
@@ -28257,7 +28257,7 @@ pub mod manifest_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ManifestServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait ManifestService: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the steps that ApplyManifest would take, and changes nothing.
         ///
@@ -29082,7 +29082,7 @@ pub mod notifier_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NotifierServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait NotifierService: std::marker::Send + std::marker::Sync + 'static {
         /// Sends a test message, and stores the notifier if its target accepts the message.
         ///
@@ -29880,7 +29880,7 @@ pub mod secret_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SecretServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait SecretService: std::marker::Send + std::marker::Sync + 'static {
         /// Stores a new value of a secret, or the first one.
         ///
@@ -30745,7 +30745,7 @@ pub mod bot_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BotServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait BotService: std::marker::Send + std::marker::Sync + 'static {
         /// Takes one part of a file. The last part adds the file, in place of a file with the same name.
         ///
@@ -31488,7 +31488,7 @@ pub mod token_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TokenServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait TokenService: std::marker::Send + std::marker::Sync + 'static {
         /// Creates a join token.
         ///
@@ -32367,7 +32367,7 @@ pub mod wait_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WaitServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait WaitService: std::marker::Send + std::marker::Sync + 'static {
         /// Waits until agents work, or have reached another goal.
         ///
@@ -33004,7 +33004,7 @@ pub mod watch_service_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WatchServiceServer.
-    #[async_trait]
+    #[crate::service]
     pub trait WatchService: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<

@@ -70,7 +70,7 @@ fn parse_part(asked: &v1::PutKnowledgeRequest) -> Result<Order, Status> {
     })
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl BotService for Agents {
     async fn put_knowledge(
         &self,

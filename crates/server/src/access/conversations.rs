@@ -197,7 +197,7 @@ impl Agents {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl ConversationService for Agents {
     async fn list_conversations(
         &self,

@@ -355,7 +355,7 @@ impl<H, Q, A: Send + 'static> Begun<H, Q, A> {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AccessService for Agents {
     type OpenConnectionStream = Answers<OpenConnectionResponse>;
 

@@ -245,7 +245,7 @@ impl Routes {
 /// Answers other nodes that look for an agent.
 pub struct RouteAnswers(pub Arc<Routes>);
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl RouteService for RouteAnswers {
     async fn find_agent(
         &self,

@@ -74,7 +74,7 @@ fn limited(addresses: Vec<String>) -> Result<Vec<String>, Status> {
     Ok(addresses)
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl MachineService for Service {
     async fn try_ports(
         &self,

@@ -188,7 +188,7 @@ impl Service {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl InboxService for Service {
     async fn check_path(
         &self,

@@ -90,7 +90,7 @@ impl ScriptedHost {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AttemptService for ScriptedHost {
     async fn run_attempt(&self, request: Request<RunAttemptRequest>) -> Answer<RunAttemptResponse> {
         let request: RunAttemptRequest = request.into_inner();

@@ -83,7 +83,7 @@ impl ScriptedHost {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl MachineService for ScriptedHost {
     async fn get_schema(
         &self,

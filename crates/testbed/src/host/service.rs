@@ -24,7 +24,7 @@ fn report(observation: Arc<Observation>) -> WatchObservedResponse {
     WatchObservedResponse { observations, ..Default::default() }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentHostService for ScriptedHost {
     type WatchObservedStream = Answers<WatchObservedResponse>;
     type TailLogsStream = Answers<host::TailLogsResponse>;

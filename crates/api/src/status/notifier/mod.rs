@@ -124,7 +124,7 @@ impl Api {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl NotifierService for Api {
     async fn create_notifier(
         &self,

@@ -146,7 +146,7 @@ impl Reader {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl WatchService for Service {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 

@@ -78,7 +78,7 @@ impl Cluster {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl AgentService for Cluster {
     type TailAgentLogsStream = Parts<TailAgentLogsResponse>;
 
@@ -128,7 +128,7 @@ impl AgentService for Cluster {
     }
 }
 
-#[tonic::async_trait]
+#[fleet_proto::service]
 impl HomeService for Cluster {
     type ExportHomeStream = Parts<ExportHomeResponse>;
 
