@@ -37,7 +37,7 @@ impl Api {
                 if fleet.models.routes[name].secrets().all(|it| state.has_value(fleet, it)) {
                     let (call, has_bots) = self.trials().try_key(state, fleet, name, own);
                     // A slow call goes on, so that `status` names a late refusal.
-                    calls.push((name.to_string(), tokio::spawn(call), has_bots));
+                    calls.push((name.to_string(), fleet_runtime::spawn(call), has_bots));
                 }
             }
         });

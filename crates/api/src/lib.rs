@@ -208,12 +208,12 @@ impl Api {
 
 /// Starts the tasks that watch the cluster while this node leads, or hears no leader.
 pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
-    tokio::spawn(overview::keep_current(api.clone(), timers));
-    tokio::spawn(replacement::keep_carrying(api.clone()));
-    tokio::spawn(domain::keep_certified(api.clone()));
-    tokio::spawn(notifier::watch_majority(api.clone(), timers));
-    tokio::spawn(notifier::keep_passing_on(api.clone()));
-    tokio::spawn(notifier::keep_telling(api.clone(), timers));
+    fleet_runtime::spawn(overview::keep_current(api.clone(), timers));
+    fleet_runtime::spawn(replacement::keep_carrying(api.clone()));
+    fleet_runtime::spawn(domain::keep_certified(api.clone()));
+    fleet_runtime::spawn(notifier::watch_majority(api.clone(), timers));
+    fleet_runtime::spawn(notifier::keep_passing_on(api.clone()));
+    fleet_runtime::spawn(notifier::keep_telling(api.clone(), timers));
 }
 
 /// Adds the services to a listener.

@@ -161,7 +161,7 @@ impl Proposer {
     /// Starts the proposing task.
     pub fn start(raft: Node) -> Self {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
-        tokio::spawn(run(raft.clone(), queue));
+        fleet_runtime::spawn(run(raft.clone(), queue));
         Self { raft, term: None, jobs, places: Places::new(WAITING_MAX / 2) }
     }
 

@@ -404,7 +404,7 @@ impl HomeCopyService for HomeService {
             answers,
             runtime: Handle::current(),
         };
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let _alone = alone;
             if !call.answers.is_closed() {
                 let run = (call.agent.clone(), generation);

@@ -62,7 +62,7 @@ pub async fn serve(
         let _ = stream.set_nodelay(true);
         let site = site.clone();
         let tls = tls.clone();
-        tokio::spawn(caller.close.clone().run_until_cancelled_owned(async move {
+        fleet_runtime::spawn(caller.close.clone().run_until_cancelled_owned(async move {
             let Some(tls) = tls else { return converse(site, caller, stream).await };
             if let Ok(Ok(stream)) = timeout(REQUEST_MAX, tls.accept(stream)).await {
                 converse(site, caller, stream).await;

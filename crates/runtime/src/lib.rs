@@ -7,11 +7,13 @@ pub mod journal;
 mod moved_targets;
 pub mod priority;
 pub mod stop_signal;
+pub mod task;
 pub mod telemetry;
 mod timers;
 pub mod watchdog;
 
 pub use config::{Config, ConfigError, LogFormat, OnShutdown, SwapUse, Webhooks};
+pub use task::spawn;
 pub use timers::Timers;
 
 /// Number of the release.

@@ -26,7 +26,7 @@ pub fn serve(add: impl FnOnce(&mut RoutesBuilder)) -> Client {
     let mut routes = RoutesBuilder::default();
     add(&mut routes);
     let mut server = Server::builder().tls_config(node.server_tls(false)).unwrap();
-    tokio::spawn(server.add_routes(routes.routes()).serve_with_incoming(incoming));
+    fleet_runtime::spawn(server.add_routes(routes.routes()).serve_with_incoming(incoming));
     let context = Context {
         cluster: cluster.to_string(),
         endpoints: vec![address],

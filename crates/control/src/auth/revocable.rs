@@ -82,7 +82,7 @@ pub(super) async fn answer<F: Future<Output = Response<Body>>>(
         }
     };
     let answers = wrap(response.body_mut(), in_use);
-    tokio::spawn(async move {
+    fleet_runtime::spawn(async move {
         let refusal = tokio::select! {
             _ = users.recv() => return,
             refusal = revoked => refusal,

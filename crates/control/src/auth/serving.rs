@@ -143,7 +143,7 @@ impl Gate {
     /// Writes an entry of the audit, and does not wait for the leader.
     fn record_meanwhile(&self, note: AuditNote) {
         let Some(leader) = self.leader.clone() else { return };
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             if let Err(failure) = leader.record(&note).await {
                 let AuditNote { caller, action, subjects, .. } = &note;
                 let why: &str = failure.message();

@@ -31,7 +31,7 @@ use fleet_client::Identity;
 use fleet_core::State;
 use fleet_definition::Runtimes;
 use fleet_raft::Node;
-use fleet_runtime::Timers;
+use fleet_runtime::{Timers, task::boxed};
 use fleet_types::LeaseTiming;
 pub use homes::copies::Copies;
 pub use hosting::{
@@ -105,13 +105,13 @@ impl Leader {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        loops.spawn(run(self.clone(), self.driver.add(rhythm)));
+        loops.spawn(boxed(run(self.clone(), self.driver.add(rhythm))));
     }
 
     /// Starts all loops of a term.
     fn start_all(&self, loops: &mut JoinSet<()>, term: u64) {
         let Self { driver, raft, .. } = self.clone();
-        loops.spawn(async move { driver::announce(&driver, &raft).await });
+        loops.spawn(boxed(async move { driver::announce(&driver, &raft).await }));
         self.start(loops, fencing::RHYTHM, fencing::run);
         self.start(loops, healing::RHYTHM, healing::run);
         self.start(loops, outages::RHYTHM, |leader, duty| outages::run(leader, duty, term));

@@ -37,7 +37,7 @@ impl NextRound {
         let plan = || {
             let (sender, result) = watch::channel(false);
             let planned = self.0.clone();
-            tokio::spawn(async move {
+            fleet_runtime::spawn(async move {
                 sleep(wait).await;
                 planned.lock().expect("no holder panics").take();
                 sender.send_replace(round().await);

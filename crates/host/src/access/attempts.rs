@@ -115,7 +115,7 @@ impl Attempts {
         let folder: TaskFolder = self.files.folder(&id, &request);
         let delivery = Delivery::new(self.host.clone(), id, request, log, folder);
         let stop = slot.stop.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             // An agent that outlasts the lease of its node may still work on the previous attempt.
             if let Some(mut previous) = previous {
                 previous.stop.cancel();

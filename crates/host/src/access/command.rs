@@ -116,8 +116,8 @@ impl Running {
     pub fn carry(self, requests: Streaming<ExecRequest>) -> Answers<ExecResponse> {
         let Self { mut command, input, interruption, visit } = self;
         let (answers, receiver) = mpsc::channel(PARTS_WAITING);
-        let input = tokio::spawn(pass_on(requests, input));
-        tokio::spawn(async move {
+        let input = fleet_runtime::spawn(pass_on(requests, input));
+        fleet_runtime::spawn(async move {
             tokio::select! {
                 () = answer(&mut command, interruption, &answers) => {}
                 // The caller has gone, so the command ends as well.

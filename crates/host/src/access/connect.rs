@@ -91,7 +91,7 @@ impl Connection {
     ) -> Answers<OpenConnectionResponse> {
         let opened = OpenConnectionResponse { part: Some(Part::Opened(self.opened.clone())) };
         let (from_agent, to_agent) = self.split();
-        tokio::spawn(write(requests, to_agent));
+        fleet_runtime::spawn(write(requests, to_agent));
         let data = ReaderStream::with_capacity(from_agent, PART_BYTES);
         let data = data.map(|data| match data {
             Ok(data) => Ok(OpenConnectionResponse { part: Some(Part::Data(data)) }),

@@ -74,7 +74,7 @@ impl Drop for ReaderGroup {
         let class = self.class.clone();
         let name = std::mem::take(&mut self.name);
         let permits = self.permits.take();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             kill_until_empty(&group).await;
             // The next daemon removes a group that stays.
             let _ = group.remove();

@@ -312,7 +312,7 @@ impl Host {
         let (host, id): (Self, AgentId) = (self.clone(), id.clone());
         let chat: Chat =
             Chat { host, id, folder, open, accepts_data, is_serial, has_passing_files, answers };
-        tokio::spawn(chat.run(ready, turn, permits));
+        fleet_runtime::spawn(chat.run(ready, turn, permits));
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 }

@@ -196,7 +196,7 @@ impl Host {
         let mut dialog: Dialog = dialog.for_channel(&request.channel)?;
         dialog.variables = dialog.variables.with_json("relink", request.relink.into());
         let (answers, receiver): (Sender, mpsc::Receiver<_>) = mpsc::channel(1);
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let linked = |words: String| LinkChannelResponse { part: Some(Part::Linked(words)) };
             // The caller may have gone.
             drop(answers.send(dialog.link(&link, &answers).await.map(linked)).await);

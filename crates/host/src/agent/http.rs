@@ -76,10 +76,11 @@ impl Connection {
         let mut client: http1::Builder = http1::Builder::new();
         client.title_case_headers(true).ignore_invalid_headers_in_responses(true);
         let (mut sender, driver) = client.handshake(TokioIo::new(near)).await.map_err(broken)?;
-        let task: AbortOnDropHandle<()> = AbortOnDropHandle::new(tokio::spawn(async move {
-            // The response reports the errors of the connection.
-            let _ = tokio::join!(driver, relay(far, stream));
-        }));
+        let task: AbortOnDropHandle<()> =
+            AbortOnDropHandle::new(fleet_runtime::spawn(async move {
+                // The response reports the errors of the connection.
+                let _ = tokio::join!(driver, relay(far, stream));
+            }));
         let response: Response<Incoming> = sender.send_request(request).await.map_err(broken)?;
         Ok(Answer { response, unread: Vec::new(), _task: task })
     }

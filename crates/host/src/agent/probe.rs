@@ -212,7 +212,7 @@ mod tests {
     async fn an_http_probe_checks_status_and_body() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             for answer in ["200 OK", "200 OK", "503 Busy"] {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let _ = stream.read(&mut [0; 1024]).await;
@@ -247,7 +247,7 @@ mod tests {
     async fn gateway(health: Value) -> u16 {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let mut socket = tokio_tungstenite::accept_async(stream).await.unwrap();
                 let challenge = json!({"type": "event", "event": "connect.challenge"});

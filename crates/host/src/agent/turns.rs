@@ -266,7 +266,7 @@ mod tests {
         drop(chat);
         assert!(turns.is_in_chat(&id));
         let call = turns.begin_call(&id);
-        tokio::spawn(async move { book(&call, 5) });
+        fleet_runtime::spawn(async move { book(&call, 5) });
         assert_eq!(tokens_and_cost(repeat, 1).await, Some((5, 10)));
         assert!(!turns.is_in_chat(&id));
         assert_eq!(tokens_and_cost(task, 0).await, None);

@@ -94,7 +94,9 @@ impl NodeHomes {
             homes.results().ahead.insert(agent, Some((Instant::now(), known)));
         };
         let homes = self.clone();
-        tokio::spawn(async move { homes.first_copies.run(std::future::pending(), check).await });
+        fleet_runtime::spawn(
+            async move { homes.first_copies.run(std::future::pending(), check).await },
+        );
     }
 
     /// Reads the HOME of an agent that is placed here back. This blocks.

@@ -283,7 +283,9 @@ impl Demands {
     fn demand<'t>(self: &Arc<Self>, tables: &'t mut Tables, run: &Run) -> &'t mut Demand {
         tables.open.entry(run.clone()).or_insert_with(|| {
             let stop: CancellationToken = CancellationToken::new();
-            tokio::spawn(stop.clone().run_until_cancelled_owned(self.clone().serve(run.clone())));
+            fleet_runtime::spawn(
+                stop.clone().run_until_cancelled_owned(self.clone().serve(run.clone())),
+            );
             let copied: watch::Sender<u64> = watch::Sender::new(0);
             Demand {
                 asked: 0,

@@ -210,7 +210,7 @@ impl NodeHomes {
                 points_updated: None,
                 retry: RETRY,
             };
-            tokio::spawn(keeper.run());
+            fleet_runtime::spawn(keeper.run());
             let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
             kept.insert(
                 agent,

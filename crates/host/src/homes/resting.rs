@@ -89,7 +89,7 @@ impl NodeHomes {
             let of_node = match nodes.entry(batch) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
-                    tokio::spawn(Arc::clone(self).confirm_regularly(batch));
+                    fleet_runtime::spawn(Arc::clone(self).confirm_regularly(batch));
                     new.insert(OfNode { source: source.clone(), copies: BTreeMap::new() })
                 }
             };

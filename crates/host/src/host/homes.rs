@@ -195,7 +195,7 @@ impl Host {
         }
         let host = self.clone();
         let assignment = assignment.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let is_current = || {
                 let state = host.state.lock().expect("no holder panics");
                 let current = state.assignments.agents.get(&id);

@@ -13,7 +13,9 @@ use crate::{agent::work, host::Host};
 impl Host {
     /// Returns the work that the end of an agent's process would interrupt.
     pub(crate) async fn work_of(&self, id: &AgentId) -> Option<ReadWorkResponse> {
-        tokio::spawn(work::find(self.shared.clone(), id.clone(), self.assigned(id)?)).await.ok()?
+        fleet_runtime::spawn(work::find(self.shared.clone(), id.clone(), self.assigned(id)?))
+            .await
+            .ok()?
     }
 
     fn measure_agent(&self, id: &AgentId, assignment: &Assignment) -> Option<MeasuredAgent> {

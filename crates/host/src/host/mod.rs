@@ -363,7 +363,7 @@ impl Host {
         for class in AgentClass::ALL {
             self.adopt(class).await?;
             if class > AgentClass::Strict {
-                tokio::spawn(self.clone().restart_when_ended(class));
+                fleet_runtime::spawn(self.clone().restart_when_ended(class));
             }
         }
         self.inherit_answers();
@@ -373,27 +373,27 @@ impl Host {
     /// Starts the tasks that serve all agents of the node.
     fn start_chores(&self) {
         self.watch_room();
-        tokio::spawn(self.clone().read_back());
+        fleet_runtime::spawn(self.clone().read_back());
         let state = self.state.clone();
-        tokio::spawn(self.proxy.clone().find_waiting_guests(move |uids| {
+        fleet_runtime::spawn(self.proxy.clone().find_waiting_guests(move |uids| {
             let state = state.lock().expect("no holder panics");
             state.assignments.agents.values().filter(|it| uids.contains(&it.uid)).cloned().collect()
         }));
-        tokio::spawn(self.clone().remove_old_logs());
-        tokio::spawn(self.clone().save_own_states());
-        tokio::spawn(self.clone().share_processor());
-        tokio::spawn(self.clone().follow_versions());
-        tokio::spawn(self.homes().clone().follow_writes());
-        tokio::spawn(self.homes().clone().forget_unused_indexes());
-        tokio::spawn(self.homes().last_uses.clone().keep_saved());
-        tokio::spawn(self.clone().remove_old_secrets());
+        fleet_runtime::spawn(self.clone().remove_old_logs());
+        fleet_runtime::spawn(self.clone().save_own_states());
+        fleet_runtime::spawn(self.clone().share_processor());
+        fleet_runtime::spawn(self.clone().follow_versions());
+        fleet_runtime::spawn(self.homes().clone().follow_writes());
+        fleet_runtime::spawn(self.homes().clone().forget_unused_indexes());
+        fleet_runtime::spawn(self.homes().last_uses.clone().keep_saved());
+        fleet_runtime::spawn(self.clone().remove_old_secrets());
         let trimmer = Trimmer {
             memory: self.shared.memory.clone(),
             rests: self.shared.rests.clone(),
             starts: self.shared.start_queue.clone(),
         };
-        tokio::spawn(trimmer.run());
-        tokio::spawn(self.shared.rests.clone().run(self.shared.memory.clone()));
+        fleet_runtime::spawn(trimmer.run());
+        fleet_runtime::spawn(self.shared.rests.clone().run(self.shared.memory.clone()));
     }
 
     /// Removes the logs and copies of agents that left long ago. Never returns.

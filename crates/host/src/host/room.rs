@@ -58,8 +58,8 @@ struct Chores {
 impl Host {
     /// Starts the tasks. There are two, so that no walk through files delays the freeing of room.
     pub(super) fn watch_room(&self) {
-        tokio::spawn(self.clone().free_room());
-        tokio::spawn(self.clone().walk_files());
+        fleet_runtime::spawn(self.clone().free_room());
+        fleet_runtime::spawn(self.clone().walk_files());
     }
 
     async fn free_room(self) {

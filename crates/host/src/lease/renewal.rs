@@ -215,7 +215,7 @@ impl Renewal {
         for channel in members.iter().filter_map(|member| self.channel(channels, member)) {
             let request = ReportFaultRequest { failed_disk: fault.to_owned() };
             let call = async { LeaseServiceClient::new(channel).report_fault(request).await };
-            tokio::spawn(timeout(limit, call));
+            fleet_runtime::spawn(timeout(limit, call));
         }
     }
 

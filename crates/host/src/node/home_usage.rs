@@ -78,7 +78,7 @@ impl DiskGrowth {
     /// begins before the disk is nearly full.
     pub(crate) fn start(path: &'static Path, low: watch::Sender<bool>) -> Self {
         let (told, disk) = watch::channel(Disk::default());
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let (mut used, mut growth) = (u64::MAX, 0);
             while !told.is_closed() {
                 tokio::time::sleep(POLL_PAUSE).await;

@@ -26,7 +26,7 @@ impl PortWatcher {
     pub(crate) fn start() -> Self {
         let (kept, of) = watch::channel(BTreeMap::new());
         let (found, unused) = watch::channel(Vec::new());
-        tokio::spawn(run(of, found));
+        fleet_runtime::spawn(run(of, found));
         Self { kept, unused }
     }
 

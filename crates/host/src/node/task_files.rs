@@ -212,7 +212,7 @@ impl TaskFiles {
             latest: Mutex::default(),
         }));
         let swept: Self = files.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             loop {
                 // The pause comes first, so that the leader names the running attempts meanwhile.
                 sleep(SWEEP_PAUSE).await;

@@ -90,7 +90,7 @@ impl TaskLogs {
     pub(crate) fn open(data_dir: &Path) -> Arc<Self> {
         let directory = data_dir.join(DIRECTORY);
         let cleaned = directory.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             loop {
                 let directory = cleaned.clone();
                 // The directory is missing until the first task.

@@ -158,7 +158,8 @@ impl Proxy {
             for agent in assignments(&uids) {
                 if self.node.context.definition(&agent).is_ok_and(|it| it.has_backlogs()) {
                     let key = (agent.uid, agent.revision);
-                    let ask = || tokio::spawn(self.clone().prefer_for_guest(pace.clone(), agent));
+                    let ask =
+                        || fleet_runtime::spawn(self.clone().prefer_for_guest(pace.clone(), agent));
                     let task = before.remove(&key).unwrap_or_else(|| AbortOnDropHandle::new(ask()));
                     asking.insert(key, task);
                 }

@@ -265,7 +265,7 @@ impl Repeats {
             Entry { turn: turn.clone(), request, holder, repeats: 0, left: None, failure: None };
         table.entries.insert(own, entry);
         if !std::mem::replace(&mut table.is_swept, true) {
-            tokio::spawn(self.clone().sweep_until_empty());
+            fleet_runtime::spawn(self.clone().sweep_until_empty());
         }
         Ok((turn, ticket(own)))
     }

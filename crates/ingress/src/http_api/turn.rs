@@ -177,7 +177,7 @@ impl Turn {
         let turn: Self = Self { progress: progress.subscribe(), shown: 0 };
         let client: Client = sender.client.clone();
         let place: Arc<Place> = sender.place.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             tokio::select! {
                 end = Box::pin(follow(&client, prompt, id, &progress)) => {
                     progress.send_modify(|it| it.end = Some(end));

@@ -219,7 +219,7 @@ impl Entry {
         }
         *open += 1;
         let close = close.clone();
-        let watcher = tokio::spawn(async move {
+        let watcher = fleet_runtime::spawn(async move {
             holder.lease_ended.await;
             close.cancel();
         });

@@ -252,7 +252,7 @@ pub fn listen<F>(
 where
     F: Future<Output = io::Result<std::net::TcpListener>> + Send + 'static,
 {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(keep_saving(entry.clone())));
+    fleet_runtime::spawn(stop.clone().run_until_cancelled_owned(keep_saving(entry.clone())));
     let listening: Listening = Listening {
         draining: stop.child_token(),
         cutting: CancellationToken::new(),
@@ -260,7 +260,7 @@ where
     };
     let handle: Listening = listening.clone();
     let entry: Arc<Entry> = entry.clone();
-    tokio::spawn(handle.draining.clone().run_until_cancelled_owned(async move {
+    fleet_runtime::spawn(handle.draining.clone().run_until_cancelled_owned(async move {
         let socket: TcpListener = keep_opening(&entry, port, open).await;
         accept(entry, Arc::new(api), socket, listening).await;
     }));

@@ -62,7 +62,7 @@ impl Shutdowns {
         let date = all.remove(&key).and_then(|it| it.date);
         all.insert(key.clone(), Watched { asked_at: Instant::now(), date });
         let shared = self.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let list = timeout(ANSWER_TIMEOUT, listing).await.ok()??;
             let entry = list["data"].as_array()?.iter().find(|it| it["id"] == model)?;
             let date = entry["shutdown_date"].as_str().filter(|it| is_word(it));

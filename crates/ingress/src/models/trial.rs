@@ -268,7 +268,7 @@ impl Entry {
     fn note_trial(&self, subject: Subject, fault: Option<Fault>) {
         let mut routes = self.routes.subscribe();
         let failures = self.failures.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let has_route = |all: &Option<Arc<SetRoutesRequest>>| {
                 let fleet = all.as_ref().and_then(|it| it.fleets.get(subject.agent.fleet.as_str()));
                 fleet.is_some_and(|fleet| {

@@ -36,7 +36,7 @@ pub(super) async fn pass(
     client.max_buf_size(64 << 10);
     let (mut sender, connection) = client.handshake(TokioIo::new(outbound.stream)).await?;
     let revoked = outbound.revoked.shared();
-    tokio::spawn(
+    fleet_runtime::spawn(
         futures::future::select(revoked.clone(), connection.with_upgrades().boxed()).map(drop),
     );
     let mut response = sender.send_request(request).await?;

@@ -352,7 +352,7 @@ impl Entry {
     async fn answer_stored(&self, arrival: Arrival) -> Response<Body> {
         let answering = Box::pin(arrival.answer());
         let Ok(permit) = self.detached.clone().try_acquire_owned() else { return answering.await };
-        let detached = tokio::spawn(async move {
+        let detached = fleet_runtime::spawn(async move {
             let _held = permit;
             answering.await
         });

@@ -99,7 +99,7 @@ pub async fn receive(
     };
     // The first attempt precedes the node's registration, so that a registered node has its entry.
     entry.tend().await;
-    tokio::spawn(stop.run_until_cancelled_owned(async move {
+    fleet_runtime::spawn(stop.run_until_cancelled_owned(async move {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -181,7 +181,7 @@ impl Listener {
         let socket = socket.with_context(|| format!("cannot bind {address}"))?;
         let names = tls::ByName { own: self.certificate.clone(), entry: self.answering.clone() };
         let tls = certificate::config(Arc::new(names), b"http/1.1")?;
-        let serving = tokio::spawn(accept(socket, tls, self.answering.clone()));
+        let serving = fleet_runtime::spawn(accept(socket, tls, self.answering.clone()));
         tracing::info!(%address, "this node receives webhooks");
         self.bound = Some((address, AbortOnDropHandle::new(serving)));
         Ok(())
@@ -208,7 +208,7 @@ async fn accept(socket: TcpListener, tls: Arc<ServerConfig>, entry: Arc<Entry>) 
             continue;
         };
         let (tls, entry) = (tls.clone(), entry.clone());
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let close = caller.close.clone();
             let talk = converse(stream, tls, entry, Arc::new(caller));
             if let Some(Err(error)) = close.run_until_cancelled(talk).await {

@@ -50,7 +50,7 @@ impl Gateways {
                 let (sender, transfer) = handshake(TokioIo::new(opening.await?))
                     .await
                     .map_err(|it| Status::unavailable(it.to_string()))?;
-                tokio::spawn(transfer);
+                fleet_runtime::spawn(transfer);
                 Ok(sender)
             };
             connecting.boxed()

@@ -40,7 +40,7 @@ async fn open(
     let requests =
         stream::iter([start]).chain(data).map(|it| OpenConnectionRequest { part: Some(it) });
     let (sender, sent) = mpsc::channel(1);
-    tokio::spawn(requests.map(Ok).forward(sender));
+    fleet_runtime::spawn(requests.map(Ok).forward(sender));
     let answers = AccessServiceClient::new(link).open_connection(sent).await?;
     Ok(answers.map(|answers| {
         let read = answers.map_err(io::Error::other).map_ok(|it| match it.part {
@@ -79,7 +79,7 @@ pub async fn serve(client: &Client, bot: AgentId, listener: TcpListener) -> ! {
         });
         let mut server = http1::Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(REQUEST_MAX);
-        tokio::spawn(
+        fleet_runtime::spawn(
             close.run_until_cancelled_owned(server.serve_connection(TokioIo::new(stream), answer)),
         );
     }

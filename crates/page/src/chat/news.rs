@@ -76,7 +76,7 @@ impl Chat {
     ) {
         let start = || {
             let sender = watch::Sender::default();
-            tokio::spawn(self.clone().follow(bot.clone(), sender.clone()));
+            fleet_runtime::spawn(self.clone().follow(bot.clone(), sender.clone()));
             sender
         };
         let mut changes = self

@@ -165,7 +165,7 @@ async fn carried(
         requests.metadata_mut().insert(ROUTE_HEADER, MetadataValue::from_static("1"));
     }
     let mut answers = node.open_connection(requests).await.map_err(repeatable)?.into_inner();
-    tokio::spawn(async move {
+    fleet_runtime::spawn(async move {
         while let Ok(Some(answer)) = answers.message().await {
             if let Some(open_connection_response::Part::Data(data)) = answer.part
                 && to_near.write_all(&data).await.is_err()

@@ -185,7 +185,7 @@ impl Daemon {
             api.add_service(InboxServiceServer::from_arc(queues));
             let courier: inbox::Courier =
                 inbox::Courier { api: voter.api.clone(), backend: backend.clone() };
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(courier.run()));
+            fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(courier.run()));
         }
         self.listen_for_operators(api, voter, &services, &agents).await?;
         let (leases, identity) = (leases.clone(), self.identity.clone());
@@ -302,7 +302,7 @@ impl Daemon {
             Some(voter) => source.clone().follow(voter.api.clone()).boxed(),
             None => source.clone().poll(pause).boxed(),
         };
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(learning));
+        fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(learning));
         let domain =
             webhooks::Domain::new(source, self.identity.clone(), self.own_certificate.clone());
         webhooks::receive(settings, backend, inbox, api, domain, pause, self.stop.clone()).await

@@ -187,7 +187,7 @@ fn watch_stop_signal() -> Result<CancellationToken> {
     let requested = stop_signal::requested().context("the daemon cannot watch for signals")?;
     let told: CancellationToken = CancellationToken::new();
     let cancelled: CancellationToken = told.clone();
-    tokio::spawn(async move {
+    fleet_runtime::spawn(async move {
         requested.await;
         cancelled.cancel();
     });
@@ -296,7 +296,7 @@ impl Daemon {
         let recovery = watch::Sender::new(self.me.recovery);
         let mut recovered = recovery.subscribe();
         let (ready, session, epoch) = self.hold_lease(&host, guards, about, webhooks, recovery)?;
-        tokio::spawn(egress::keep_refusing());
+        fleet_runtime::spawn(egress::keep_refusing());
         let remembering = self.remember_members(&host);
         let later = async {
             recovered.wait_for(|number| *number > self.me.recovery).await.map(|number| *number)
@@ -363,7 +363,7 @@ impl Daemon {
     /// daemon must start again to use its new certificate.
     async fn tend_certificates(&self, host: &Host) {
         let (data, mut ended) = (self.data.clone(), host.certificates_ended());
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             loop {
                 let have_ended = *ended.borrow_and_update();
                 if let Err(error) = data.note_certificates_ended(have_ended) {
@@ -418,7 +418,12 @@ impl Daemon {
     fn watch_own_address(&self) {
         let (identity, address) = (self.identity.clone(), self.me.address.peer.clone());
         let unreached = self.unreached.clone();
-        tokio::spawn(reachability::watch_own_address(identity, self.me.node, address, unreached));
+        fleet_runtime::spawn(reachability::watch_own_address(
+            identity,
+            self.me.node,
+            address,
+            unreached,
+        ));
     }
 
     /// Starts to register the node and to renew its lease.
@@ -466,14 +471,14 @@ impl Daemon {
             ready,
             recovery,
         };
-        Ok((readiness, tokio::spawn(session.run()).abort_handle(), epoch))
+        Ok((readiness, fleet_runtime::spawn(session.run()).abort_handle(), epoch))
     }
 
     /// Stores the members on disk whenever they change, so that the node finds its cluster after a
     /// restart.
     fn remember_members(&self, host: &Host) -> JoinHandle<()> {
         let (data, me, mut members) = (self.data.clone(), self.me.clone(), host.members());
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             while members.changed().await.is_ok() {
                 let members = members.borrow_and_update().clone();
                 if let Err(error) = data.save(&NodeFile { members, ..me.clone() }) {

@@ -36,7 +36,7 @@ pub(super) async fn open(guard_dir: PathBuf, number: u16) -> io::Result<TcpListe
     let listener: TcpListener = held.map_or_else(|| models::bind(number), Ok)?;
     let copy: Arc<TcpListener> = Arc::new(listener.try_clone()?);
     for socket in sockets {
-        tokio::spawn(keep_deposited(socket, copy.clone()));
+        fleet_runtime::spawn(keep_deposited(socket, copy.clone()));
     }
     Ok(listener)
 }

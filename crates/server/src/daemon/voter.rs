@@ -97,8 +97,8 @@ impl Daemon {
             links: links.clone(),
             meters: meters.clone(),
         };
-        tokio::spawn(name_nodes_in_log(raft.clone()));
-        tokio::spawn(leader.run());
+        fleet_runtime::spawn(name_nodes_in_log(raft.clone()));
+        fleet_runtime::spawn(leader.run());
         let api = Arc::new(Api {
             raft: raft.clone(),
             proposer: proposer.clone(),

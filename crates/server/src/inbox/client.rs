@@ -83,7 +83,7 @@ impl Client {
             unreported: Mutex::default(),
             noted: Notify::new(),
         });
-        tokio::spawn(client.clone().keep_reporting());
+        fleet_runtime::spawn(client.clone().keep_reporting());
         client
     }
 

@@ -192,7 +192,7 @@ async fn tell_until_over(
     let alarmed = notifiers.into_iter().zip(raised).filter(|(_, has_alarm)| *has_alarm);
     let start = |(notifier, _): (Notifier, bool)| {
         let message: Message = api.message(Vec::new(), vec![over.clone()]);
-        AbortOnDropHandle::new(tokio::spawn(withdraw(api.clone(), notifier, message)))
+        AbortOnDropHandle::new(fleet_runtime::spawn(withdraw(api.clone(), notifier, message)))
     };
     alarmed.map(start).collect()
 }

@@ -190,8 +190,9 @@ async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
                     Some(Tell::Conversation { bot: Some(bot), .. }) => bot.to_string(),
                     _ => task.agent.agent.to_string(),
                 };
-                let start =
-                    || AbortOnDropHandle::new(tokio::spawn(finish(api.clone(), task.clone())));
+                let start = || {
+                    AbortOnDropHandle::new(fleet_runtime::spawn(finish(api.clone(), task.clone())))
+                };
                 running.entry((task.agent.fleet.clone(), place)).or_insert_with(start);
             }
         });

@@ -198,7 +198,7 @@ async fn tell_in_term(api: &Arc<Api>, timers: Timers, term: u64) {
             loops.retain(|salt, _| notifiers.iter().any(|it| it.salt == *salt));
             for notifier in notifiers {
                 let salt = notifier.salt.clone();
-                let start = || tokio::spawn(serve(api.clone(), notifier, timers));
+                let start = || fleet_runtime::spawn(serve(api.clone(), notifier, timers));
                 loops.entry(salt).or_insert_with(|| AbortOnDropHandle::new(start()));
             }
         }

@@ -90,7 +90,7 @@ async fn carry(client: &Client, start: &ConnectionStart, local: TcpStream) -> Re
     let (requests, mut answers, _) = open(client, start).await?;
     local.set_nodelay(true)?;
     let (from, mut to) = local.into_split();
-    let sending = tokio::spawn(send(from, requests));
+    let sending = fleet_runtime::spawn(send(from, requests));
     let mut receive = async || -> Result<()> {
         while let Some(answer) = answers.message().await? {
             if let Some(Part::Data(data)) = answer.part {
@@ -187,7 +187,7 @@ pub async fn run(client: &Client, args: Connect) -> Result<()> {
     loop {
         let (mut local, _) = listener.accept().await?;
         let shared = shared.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let (client, start, entrance) = &*shared;
             if !entrance.answer(&mut local).await.unwrap_or(false)
                 && let Err(error) = carry(client, start, local).await

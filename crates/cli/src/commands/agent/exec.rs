@@ -117,7 +117,7 @@ fn send_input(
 /// Tells the command when the terminal has another size.
 fn send_sizes(requests: Requests) -> io::Result<()> {
     let mut resized = signal(SignalKind::window_change())?;
-    tokio::spawn(async move {
+    fleet_runtime::spawn(async move {
         while resized.recv().await.is_some() {
             let part = size().map(Part::Resized);
             if requests.send(ExecRequest { part }).await.is_err() {

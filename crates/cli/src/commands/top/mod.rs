@@ -135,7 +135,7 @@ impl Top {
         self.show(Screen::Text { title: title.clone(), text: "…".into() });
         let client = self.client.clone();
         let inputs = self.inputs.clone();
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let text = if is_log {
                 read_last_lines(&client, &name, 100).await.unwrap_or_else(|it| it.message().into())
             } else {
@@ -271,7 +271,7 @@ pub async fn run(global: &Global) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let (inputs, received) = mpsc::channel(16);
-    tokio::spawn(follow(client.clone(), nodes, stream, token, inputs.clone()));
+    fleet_runtime::spawn(follow(client.clone(), nodes, stream, token, inputs.clone()));
     let mut terminal = ratatui::try_init()?;
     let keys = inputs.clone();
     std::thread::spawn(move || {

@@ -265,7 +265,7 @@ impl Trials<'_> {
         let gateway = GatewayTrial { uid: agent.uid, definition, apology };
         let call = self.call(state, fleet, &route, placement.node, Some(agent), Some(gateway));
         let slots = self.meters.trials.slots_of(&fleet.name);
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let _slot = slots.acquire().await;
             let trial = call.await;
             end.get_or_init(|| (trial, Instant::now()));
@@ -319,7 +319,7 @@ impl Trials<'_> {
         let call = self.call(state, fleet, &name, placement.node, Some(agent), None);
         let slots = self.meters.trials.slots_of(&fleet.name);
         let is_local = matches!(route.provider, Provider::Agent(_));
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             let slot = slots.acquire().await;
             let mut trial = call.await;
             drop(slot);

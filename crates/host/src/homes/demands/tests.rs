@@ -47,7 +47,7 @@ impl Node {
 
     fn acknowledge(&self) -> JoinHandle<Outcome> {
         let demands = self.demands.clone();
-        tokio::spawn(async move { demands.copy_now(&run(), LIMIT, in_contact).await })
+        fleet_runtime::spawn(async move { demands.copy_now(&run(), LIMIT, in_contact).await })
     }
 
     async fn call(&mut self) -> (u64, oneshot::Sender<bool>) {

@@ -89,7 +89,7 @@ impl Drop for Batch {
             let end = Instant::now() + REQUESTS_ARRIVE;
             state.idle_wait_until = Some(end);
             let queue = self.0.clone();
-            tokio::spawn(async move {
+            fleet_runtime::spawn(async move {
                 sleep_until(end).await;
                 queue.state().admit_next();
             });

@@ -105,8 +105,12 @@ impl Ticket {
         let meter: Meter = Arc::new(meter);
         let usual = self.queue.state().starts.get(&self.runtime).copied().unwrap_or_default();
         let limit = OVERDUE_MIN.max(usual * OVERDUE);
-        let overdue =
-            tokio::spawn(free_when_overdue(self.queue.clone(), self.id, limit, meter.clone()));
+        let overdue = fleet_runtime::spawn(free_when_overdue(
+            self.queue.clone(),
+            self.id,
+            limit,
+            meter.clone(),
+        ));
         Permit { ticket: self, since: Instant::now(), meter, overdue }
     }
 }
@@ -139,7 +143,7 @@ impl Permit {
         if is_urgent && took >= SHORT {
             self.overdue.abort();
             queue.state().note_computing(*id, true);
-            tokio::spawn(timeout(FIRST_ANSWER_MAX.min(took * 2), async move {
+            fleet_runtime::spawn(timeout(FIRST_ANSWER_MAX.min(took * 2), async move {
                 while computes(&self.meter, WINDOW_MAX.min(took / PAUSES_PER_START)).await {}
                 drop(self);
             }));

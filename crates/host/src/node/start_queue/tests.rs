@@ -185,7 +185,7 @@ async fn idle_agents_wait_for_a_first_answer_but_not_for_ever() {
             waited_ms: 0,
         };
         let permit = queue.join(in_use(9)).measured_turn(meter).await;
-        tokio::spawn(async move {
+        fleet_runtime::spawn(async move {
             sleep(Duration::from_secs(10)).await;
             permit.started();
         });

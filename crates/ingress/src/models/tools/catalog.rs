@@ -61,7 +61,7 @@ impl Catalogs {
         let (tools, read_at) = lists.get_mut(&key_of(server))?;
         if read_at.elapsed() > FRESH_MAX {
             *read_at = Instant::now();
-            tokio::spawn(self.clone().read(server.clone(), LIST_TIMEOUT));
+            fleet_runtime::spawn(self.clone().read(server.clone(), LIST_TIMEOUT));
         }
         Some(tools.clone())
     }
@@ -71,7 +71,7 @@ impl Catalogs {
             return Ok(tools);
         }
         // A gateway that gives up early must find the list at its next attempt.
-        let read = tokio::spawn(self.clone().read(server.clone(), LIST_TIMEOUT)).await;
+        let read = fleet_runtime::spawn(self.clone().read(server.clone(), LIST_TIMEOUT)).await;
         self.known(server).ok_or_else(|| read.ok().and_then(Result::err).unwrap_or_default())
     }
 }

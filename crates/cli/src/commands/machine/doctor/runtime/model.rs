@@ -187,11 +187,13 @@ pub(super) async fn start() -> Result<(String, watch::Receiver<Calls>)> {
     let listener: TcpListener = TcpListener::bind("127.0.0.1:0").await?;
     let url: String = format!("http://{}", listener.local_addr()?);
     let (calls, seen) = watch::channel(Calls::default());
-    tokio::spawn(async move {
+    fleet_runtime::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let calls: watch::Sender<Calls> = calls.clone();
             let service = service_fn(move |request| answer(request, calls.clone()));
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            fleet_runtime::spawn(
+                http1::Builder::new().serve_connection(TokioIo::new(stream), service),
+            );
         }
     });
     Ok((url, seen))
