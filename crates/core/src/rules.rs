@@ -6,7 +6,7 @@
 /// Newest version of the apply logic that this build knows.
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
-/// they were written with. Versions up to 11 are released, so their effects never change.
+/// they were written with. Versions up to 12 are released, so their effects never change.
 pub const RULES: u32 = 12;
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
