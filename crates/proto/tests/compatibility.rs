@@ -21,6 +21,7 @@ const RELEASED: &[&[u8]] = &[
     include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin"),
     include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin"),
     include_bytes!("../../../cluster-tests/fixtures/api-2667f8a.bin"),
+    include_bytes!("../../../cluster-tests/fixtures/api-ee016ab.bin"),
 ];
 
 /// Depth to which test messages are filled. Some messages may contain themselves.

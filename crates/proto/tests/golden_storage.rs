@@ -75,6 +75,7 @@ const RELEASES: &[(u32, &[u8])] = &[
     (9, include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin")),
     (10, include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin")),
     (11, include_bytes!("../../../cluster-tests/fixtures/api-2667f8a.bin")),
+    (12, include_bytes!("../../../cluster-tests/fixtures/api-ee016ab.bin")),
 ];
 
 fn address() -> core::NodeAddress {
