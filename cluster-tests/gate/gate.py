@@ -107,12 +107,12 @@ def main() -> int:
         print(packages)
         return 0
     folder: Path = Path(os.environ["FLEET_BUILD_DIR"]) / "gate"
-    inputs: Inputs = read_inputs(Path.cwd(), packages)
     os.environ["FLEET_GATE_PACKAGES"] = str(packages)
     os.environ["FLEET_BIN_DIR"] = str(packages / "programs")
     # A mend of a test keeps the packages, so the repeated test gets the same seed.
     os.environ.setdefault("FLEET_SEED", str(int(packages.name[:6], 16)))
     tests: dict[str, list[str]] = list_tests()
+    inputs: Inputs = read_inputs(Path.cwd(), packages, [test for group in GROUPS for test in tests[group]])
 
     def verdicts() -> dict[str, Verdict]:
         known: dict[str, Verdict] = read_verdicts(folder, inputs)
