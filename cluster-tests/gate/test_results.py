@@ -261,4 +261,27 @@ class Packages(unittest.TestCase):
         self.assertNotEqual(packages_with("crates/core/src/new.rs"), before)
 
 
+class Accelerator(unittest.TestCase):
+    def boot_with(self, probe):
+        """Returns the command that starts a guest, after a stand-in for QEMU has answered the probe of KVM."""
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "qemu-system-x86_64").write_text(f"#!/bin/sh\n{probe}")
+        (folder / "qemu-system-x86_64").chmod(0o755)
+        script = """set -euo pipefail; . "$0"; PATH=$1:$PATH work=$1 image=$1 slow=6
+            say() { :; }; await() { :; }; inside() { echo "$@"; }
+            choose_accelerator "$2"; boot 1"""
+        guests = Path(__file__).parents[1] / "machines/guests.sh"
+        seconds = "0.1" if "sleep" in probe else "60"
+        return subprocess.check_output(["bash", "-c", script, guests, folder, seconds], text=True)
+
+    def test_guests_under_kvm_have_true_clocks(self):
+        command = self.boot_with(r"printf 'sum 42\r\n'")
+        self.assertIn("-accel kvm", command)
+        self.assertNotIn("tsc", command)
+
+    def test_guests_are_emulated_with_slow_clocks_unless_kvm_runs_linux(self):
+        for probe in ["exit 1", 'echo "$@"', "exec sleep 600"]:
+            self.assertRegex(self.boot_with(probe), "-accel tcg.*tsc_early_khz=")
+
+
 unittest.main()

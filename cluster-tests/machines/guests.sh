@@ -1,8 +1,9 @@
 # shellcheck shell=bash disable=SC2154
-# Emulated Debian machines for cluster-tests/machines/run.
+# Virtual Debian machines for cluster-tests/machines/run.
 #
 # Guest N has the name nN and the address 192.0.2.N. All guests share a bridge in a network namespace
-# that has no route out. The caller sets `work` (a folder), `debian`, `guests` (their numbers) and `slow`.
+# that has no route out. The caller sets `work` (a folder), `debian`, `guests` (their numbers) and `slow`,
+# and either sets `accelerator` or calls `choose_accelerator`.
 
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
 guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates,libmagic1
@@ -31,6 +32,8 @@ on_all() {
 }
 
 # Repeats a command until it succeeds: await SECONDS_OF_A_GUEST FAILURE COMMAND...
+#
+# The limit is as long under KVM, because the guests still share the host's cores.
 await() {
   local seconds=$(($1 * slow)) failure=$2
   local end=$((SECONDS + seconds))
@@ -144,19 +147,40 @@ trust_provider() {
   on "$1" "cat provider.pem >>$roots && echo $public_address api.openai.com >>/etc/hosts && sync /etc/hosts $roots"
 }
 
+# Sets `accelerator` to kvm if the guests' kernel runs a program there in time, or else to tcg: choose_accelerator SECONDS.
+#
+# A look at /dev/kvm is not enough, because some nested hosts open the device and then never start Linux.
+choose_accelerator() {
+  local console
+  # shellcheck disable=SC2016
+  console=$(timeout --foreground --signal KILL "$1" qemu-system-x86_64 -accel kvm -cpu host -m 512M -nodefaults \
+    -no-reboot -display none -serial stdio -kernel "$image/kernel" -initrd "$image/initrd" \
+    -append 'console=ttyS0 quiet panic=-1 rdinit=/bin/sh -- -c "echo sum $((40+2)); sleep 1"' </dev/null 2>&1) || true
+  if [[ $console == *'sum 42'* ]]; then
+    accelerator=kvm
+  else
+    accelerator=tcg
+    say "KVM is missing or has not started Linux within $1 s, so the machines are emulated"
+  fi
+}
+
 # Starts a guest, and waits until it answers: boot N [TIME_OF_ITS_CLOCK].
 #
-# The kernel is told a rate of the processor's counter that is `slow` times too high, so that all clocks of
-# the guest are slow. Otherwise an emulated node would miss its lease of 6 s.
+# An emulated kernel is told a rate of the processor's counter that is `slow` times too high, so that all clocks of
+# the guest are slow. Otherwise an emulated node would miss its lease of 6 s. Under KVM, the clocks are true.
 boot() {
-  local guest=$1 time=${2:-utc} khz options
-  khz=$(awk -v slow="$slow" '/^cpu MHz/ { printf "%d", $4 * 1000 * slow; exit }' /proc/cpuinfo)
+  local guest=$1 time=${2:-utc} processor=host khz options
   options="root=/dev/vda rw console=ttyS0 quiet mitigations=off systemd.hostname=n$guest"
-  # These options spare the emulator the clearing of pages, and new translations of the same code.
-  options+=" init_on_alloc=0 norandmaps"
-  inside qemu-system-x86_64 -accel tcg -cpu qemu64 -m "${memory:-1G}" -nodefaults -no-reboot -display none -daemonize \
-    -pidfile "$work/n$guest.pid" -serial "file:$work/n$guest.console" -rtc "base=$time" \
-    -kernel "$image/kernel" -initrd "$image/initrd" -append "$options tsc=reliable tsc_early_khz=$khz" \
+  if [ "$accelerator" = tcg ]; then
+    processor=qemu64
+    khz=$(awk -v slow="$slow" '/^cpu MHz/ { printf "%d", $4 * 1000 * slow; exit }' /proc/cpuinfo)
+    options+=" tsc=reliable tsc_early_khz=$khz"
+    # These options spare the emulator the clearing of pages, and new translations of the same code.
+    options+=" init_on_alloc=0 norandmaps"
+  fi
+  inside qemu-system-x86_64 -accel "$accelerator" -cpu $processor -m "${memory:-1G}" -nodefaults -no-reboot -display none \
+    -daemonize -pidfile "$work/n$guest.pid" -serial "file:$work/n$guest.console" -rtc "base=$time" \
+    -kernel "$image/kernel" -initrd "$image/initrd" -append "$options" \
     -drive "file=$work/n$guest.disk,format=raw,if=virtio,cache=unsafe" \
     -drive "file=$work/mnt.disk,format=raw,if=virtio,readonly=on" -device virtio-rng-pci \
     -netdev "tap,id=net,ifname=tap$guest,script=no,downscript=no" \
