@@ -7,7 +7,7 @@
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
 /// they were written with. Versions up to 12 are released, so their effects never change.
-pub const RULES: u32 = 12;
+pub const RULES: u32 = 13;
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 /// First version that stores where the HOMEs of deleted agents are.
@@ -213,6 +213,9 @@ pub const RULES_OF_SUPPORT: u32 = 12;
 
 /// First version whose nodes can serve the domain without management.
 pub const RULES_OF_CLOSED_DOMAINS: u32 = 12;
+
+/// First version in which a claim stores the parts that its manifest states.
+pub const RULES_OF_CLAIMED_PARTS: u32 = 13;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.

@@ -292,6 +292,10 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "agents in the manifests of one command",
             &[MANIFEST_AGENTS_MAX, MANIFEST_AGENTS_BYTES_MAX],
         ),
+        row(
+            "parts in the claim on a fleet, and in one call",
+            &[CLAIM_PARTS_MAX, CLAIM_CALL_PARTS_MAX],
+        ),
         row("manifest in a call", &[MANIFEST_CALL_BYTES_MAX, MANIFEST_CALL_VALUES_MAX]),
         row(
             "agents in the manifest of a call",

@@ -42,6 +42,10 @@ pub const MANIFEST_AGENTS_MAX: usize = 100_000;
 /// Maximum size of the definitions of these agents, in bytes. An entry with a `count` counts once
 /// for each agent.
 pub const MANIFEST_AGENTS_BYTES_MAX: usize = 128 << 20;
+/// Maximum number of agents, schedules and settings that the claim on a fleet tells apart.
+pub const CLAIM_PARTS_MAX: usize = 1_000;
+/// Maximum number of such parts in one call, so that the claims fit into one entry of the log.
+pub const CLAIM_CALL_PARTS_MAX: usize = 10_000;
 /// Maximum size of a manifest, in bytes.
 pub const MANIFEST_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a manifest that a call sends or exports, in bytes. The limits of a call are

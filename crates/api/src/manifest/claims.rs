@@ -1,22 +1,48 @@
 //! `ManifestService.ClaimFleets`. [`ClaimFleets`] has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_control::{auth::caller::Caller, proposer::voter_too_old};
 use fleet_core::{
     Operation, State,
     commands::{ClaimFleets, WantedClaim},
-    rules::RULES_OF_CLAIMS,
+    rules::{RULES_OF_CLAIMED_PARTS, RULES_OF_CLAIMS},
 };
 use fleet_proto::{
     error::invalid_field,
     resource,
-    v1::{ClaimFleetsRequest, ClaimFleetsResponse, FleetClaim},
+    v1::{ClaimFleetsRequest, ClaimFleetsResponse, FleetClaim, StatedParts},
 };
-use fleet_types::{FleetName, Revision, limits::FLEETS_MAX};
+use fleet_types::{
+    FleetName, Revision,
+    limits::{CLAIM_CALL_PARTS_MAX, CLAIM_PARTS_MAX, FLEETS_MAX},
+};
+use prost::Message as _;
 use tonic::Status;
 
 use crate::Api;
+
+/// Returns the parts for each fleet of the request.
+fn parse_parts(request: &ClaimFleetsRequest) -> Result<Vec<BTreeMap<u64, u64>>, Status> {
+    let ClaimFleetsRequest { names, parts, .. } = request;
+    if parts.is_empty() {
+        return Ok(vec![BTreeMap::new(); names.len()]);
+    }
+    if parts.len() != names.len() || parts.iter().any(|it| it.subjects.len() != it.values.len()) {
+        let why = "state one entry for each fleet, with one value for each subject";
+        return Err(invalid_field("MANIFEST_INVALID", "parts", &parts.len().to_string(), why));
+    }
+    let count: usize = parts.iter().map(|it| it.subjects.len()).sum();
+    if count > CLAIM_CALL_PARTS_MAX || parts.iter().any(|it| it.subjects.len() > CLAIM_PARTS_MAX) {
+        let why = format!(
+            "state at most {CLAIM_PARTS_MAX} parts of a fleet and {CLAIM_CALL_PARTS_MAX} in all; \
+             an empty entry claims the whole fleet"
+        );
+        return Err(invalid_field("LIMIT_REACHED", "parts", &count.to_string(), why));
+    }
+    let pairs = |it: &StatedParts| it.subjects.iter().copied().zip(it.values.clone()).collect();
+    Ok(parts.iter().map(pairs).collect())
+}
 
 fn parse(request: &ClaimFleetsRequest) -> Result<Vec<WantedClaim>, Status> {
     let ClaimFleetsRequest { names, digests, .. } = request;
@@ -29,23 +55,27 @@ fn parse(request: &ClaimFleetsRequest) -> Result<Vec<WantedClaim>, Status> {
         return Err(invalid_field("MANIFEST_INVALID", "digests", &digests.len().to_string(), why));
     }
     let compared_at = Revision(request.compared_at());
-    let wanted = |(name, digest): (&String, &u64)| {
+    let wanted = |((name, digest), parts): ((&String, &u64), BTreeMap<u64, u64>)| {
         Ok(WantedClaim {
             fleet: resource::parse_fleet("names", name)?,
             digest: *digest,
             compared_at,
+            parts,
         })
     };
-    names.iter().zip(digests).map(wanted).collect()
+    names.iter().zip(digests).zip(parse_parts(request)?).map(wanted).collect()
 }
 
 fn show(state: &State, wanted: &WantedClaim) -> FleetClaim {
     let claim = state.claim(&wanted.fleet);
+    let has_parts = !wanted.parts.is_empty();
     FleetClaim {
         held: claim.digest == wanted.digest,
         since_revision: claim.since.0,
         write_revision: claim.written.0,
         suspended: state.suspension(&wanted.fleet).is_some(),
+        rival_revision: has_parts.then(|| claim.rival_since(wanted).0),
+        parts_revision: has_parts.then(|| claim.parts_since(wanted).0),
     }
 }
 
@@ -63,21 +93,28 @@ impl Api {
         caller: &Caller,
         request: ClaimFleetsRequest,
     ) -> Result<ClaimFleetsResponse, Status> {
-        let wanted = parse(&request)?;
+        let mut wanted = parse(&request)?;
         self.linearize().await?;
         if self.raft.rules() < RULES_OF_CLAIMS {
             return Err(voter_too_old(&[]));
         }
+        if self.raft.rules() < RULES_OF_CLAIMED_PARTS {
+            // A claim on the whole fleet is safe, and an older voter can read it.
+            wanted.iter_mut().for_each(|it| it.parts.clear());
+        }
         let only_reads = request.compared_at.is_none();
-        // A repeat has made a comparison of its own.
-        let content = ClaimFleetsRequest { compared_at: None, ..request };
+        let bytes: usize = request.encoded_len();
+        // A repeat has made a comparison of its own, and an older leader drops the parts.
+        let content = ClaimFleetsRequest { compared_at: None, parts: Vec::new(), ..request };
         let first = self.done_at(&content.request_id, &content).await?;
         let new_id = if first.is_none() { content.request_id.as_str() } else { "" };
-        let holds_all = self.raft.read(|state| wanted.iter().all(|it| show(state, it).held));
+        let holds_all =
+            self.raft.read(|state| wanted.iter().all(|it| state.claim(&it.fleet).satisfies(it)));
         let is_needless = only_reads || holds_all && new_id.is_empty();
         if !is_needless {
             let operation = Operation::ClaimFleets(ClaimFleets { claims: wanted.clone() });
-            self.change(new_id, &content, operation).await?;
+            let key = crate::idempotency(new_id, &content)?;
+            self.proposer.commit(key, bytes, Box::new(|_| Ok(operation))).await?;
         }
         // Raft announces an index after it has changed the state, so the claims may be newer.
         let applied: u64 = *self.raft.applied_index().borrow();

@@ -34,7 +34,8 @@ fn usage_of<'a>(
 
 fn is_more_than_claim(tenancy: &Tenancy) -> bool {
     tenancy.claim.since.0 == 0
-        || *tenancy != Tenancy { claim: tenancy.claim, ..Tenancy::new(tenancy.fleet.clone()) }
+        || *tenancy
+            != Tenancy { claim: tenancy.claim.clone(), ..Tenancy::new(tenancy.fleet.clone()) }
 }
 
 /// Returns the name that remaining records use for a purged fleet, such as `shop-purged-17`.

@@ -399,6 +399,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 fleet: agent(n)?.fleet,
                 digest: 1 + n as u64 % 3,
                 compared_at: fleet_types::Revision(u64::MAX),
+                parts: (0..n as u64 % 4).map(|subject| (subject, n as u64 % 3)).collect(),
             };
             Operation::ClaimFleets(commands::ClaimFleets { claims: vec![claim] })
         }

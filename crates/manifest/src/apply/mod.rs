@@ -1,7 +1,8 @@
 //! Creates and changes fleets and agents, so that they are as a manifest says.
 //!
 //! A run compares, claims its fleets, and takes the steps. Nothing happens if the dry run has found
-//! a fault. If an equal apply writes meanwhile, the run compares again, and does what is left.
+//! a fault. If another apply writes meanwhile and does not contradict this one, the run compares
+//! again, and does what is left.
 //!
 //! `round.rs` orders the steps of all fleets, `steps.rs` takes those of one fleet, and `results.rs`
 //! sums them up.
@@ -14,7 +15,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use fleet_client::PLANNED_AT;
-use fleet_proto::v1::{WaitForAgentsRequest, wait_for_agents_request::Goal};
+use fleet_proto::v1::{FleetClaim, WaitForAgentsRequest, wait_for_agents_request::Goal};
 use fleet_types::limits::AGENTS_PER_PLAN_MAX;
 use futures::future::BoxFuture;
 use tonic::Code;
@@ -31,8 +32,8 @@ use crate::{
     session::Session,
 };
 
-/// Most comparisons of one run.
-const ROUNDS_MAX: usize = 20;
+/// Most comparisons of one run. Each other apply of the same fleet can cost a few.
+const ROUNDS_MAX: usize = 200;
 
 /// Reason of the refusal for values that belong to a stopped change.
 pub const CHANGE_FAILED: &str = "CHANGE_FAILED";
@@ -118,12 +119,10 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Gives up the fleets that another manifest has claimed after the revision `began`.
-    fn drop_overtaken(&mut self, claims: &mut Claims, began: u64) {
-        for (name, _) in
-            claims.by_fleet.extract_if(.., |_, it| !it.held && it.since_revision > began)
-        {
-            self.digests.0.remove(&name);
+    /// Gives up the fleets whose claims show that another manifest has overtaken this one.
+    fn drop_overtaken(&mut self, claims: &mut Claims, is_lost: impl Fn(&FleetClaim) -> bool) {
+        for (name, _) in claims.by_fleet.extract_if(.., |_, it| is_lost(it)) {
+            self.digests.by_fleet.remove(&name);
             self.fleets.retain(|it| it.stated.name != name);
             self.applied.note_overtaken(name);
         }
@@ -188,8 +187,12 @@ impl Run<'_> {
         if is_final && let Some(planned_at) = taken.revision {
             // The waits may have judged the agents of another manifest.
             let mut now = self.digests.claims(self.session, None, "").await?;
-            now.by_fleet.values_mut().for_each(|it| it.held = false);
-            self.drop_overtaken(&mut now, planned_at);
+            self.drop_overtaken(&mut now, |it| {
+                it.parts_revision.unwrap_or(it.since_revision) > planned_at
+            });
+            // Another manifest may have changed a setting that the agents of this one take over.
+            let mut shared = now.by_fleet.iter().filter(|(_, it)| it.since_revision > planned_at);
+            return Ok(!shared.any(|(name, _)| self.applied.was_edited(name)));
         }
         Ok(is_final)
     }
@@ -207,7 +210,9 @@ impl Run<'_> {
             session.note("warning: the key has no effect until all voters are upgraded".into());
         }
         for _ in 0..ROUNDS_MAX {
-            self.drop_overtaken(&mut claims, began);
+            self.drop_overtaken(&mut claims, |it| {
+                !it.held && it.rival_revision.unwrap_or(it.since_revision) > began
+            });
             let has_lost_all = self.fleets.is_empty() && !self.applied.is_empty();
             if has_lost_all || self.round(&session.anew(&note), &claims).await? {
                 return Ok(());
@@ -230,7 +235,11 @@ pub async fn carry_out(
     rollout: &Rollout,
     waits: &dyn Waits,
 ) -> Result<Applied> {
-    let digests = Digests::of(&fleets, options.reset);
+    let mut digests = Digests::of(&fleets, options.reset);
+    // These options write what the manifest does not state, or allow no other manifest in between.
+    if options.prune.is_none() && !options.reset && rollout.reviewed.is_none() {
+        digests.claim_only_parts(&fleets);
+    }
     let mut run = Run {
         session,
         waits,
@@ -245,7 +254,7 @@ pub async fn carry_out(
     };
     match Box::pin(run.rounds()).await {
         Err(error) if run.applied.is_empty() => return Err(error),
-        Err(error) => run.applied.note_end(run.digests.0.into_keys(), &error.into()),
+        Err(error) => run.applied.note_end(run.digests.by_fleet.into_keys(), &error.into()),
         Ok(()) => {}
     }
     Ok(run.applied)

@@ -4,10 +4,16 @@ use std::collections::BTreeMap;
 
 use fleet_proto::{
     error::reason,
-    v1::{ClaimFleetsRequest, Fleet, FleetClaim, manifest_service_client::ManifestServiceClient},
+    v1::{
+        ClaimFleetsRequest, Fleet, FleetClaim, StatedParts,
+        manifest_service_client::ManifestServiceClient,
+    },
 };
 use fleet_text::words::{last, some_of};
-use fleet_types::FleetName;
+use fleet_types::{
+    FleetName,
+    limits::{CLAIM_CALL_PARTS_MAX, CLAIM_PARTS_MAX},
+};
 use prost::Message as _;
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
@@ -24,8 +30,17 @@ pub(super) fn digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
     u64::from_be_bytes(*hash.finalize().first_chunk().expect("32 bytes")).max(1)
 }
 
+/// Returns the name of each agent of a manifest, and the bytes that show its meaning.
+fn agents_of(contents: &Contents) -> impl Iterator<Item = (&String, [Vec<u8>; 2])> {
+    contents.stated.entry.agents.iter().zip(&contents.of_agents).map(|((id, agent), files)| {
+        let beside = format!("{id} {files} {}", agent.stopped.is_some());
+        (id, [beside.into_bytes(), agent.agent().unwrap_or_default().encode_to_vec()])
+    })
+}
+
 /// Returns a digest of the meaning of a fleet's manifest, whatever its layout.
-fn digest_of(Contents { stated, of_fleet, of_agents, .. }: &Contents, reset: bool) -> u64 {
+fn digest_of(contents: &Contents, reset: bool) -> u64 {
+    let Contents { stated, of_fleet, .. } = contents;
     let entry = &stated.entry;
     let own = [
         format!("{} {reset} {of_fleet} {}", stated.name, entry.stated_keys().join(" "))
@@ -33,16 +48,42 @@ fn digest_of(Contents { stated, of_fleet, of_agents, .. }: &Contents, reset: boo
         entry.fleet(&Fleet::default()).encode_to_vec(),
         serde_json::to_vec(&entry.schedules).unwrap_or_default(),
     ];
-    let agents = entry.agents.iter().zip(of_agents).flat_map(|((id, agent), files)| {
-        let beside = format!("{id} {files} {}", agent.stopped.is_some());
-        [beside.into_bytes(), agent.agent().unwrap_or_default().encode_to_vec()]
-    });
-    digest(own.into_iter().chain(agents))
+    digest(own.into_iter().chain(agents_of(contents).flat_map(|(_, meaning)| meaning)))
 }
 
-/// The digests of a manifest's fleets, by name.
+/// Returns the parts of a fleet's manifest; none if there are more than `count_max`.
+fn parts_of(contents: &Contents, count_max: usize) -> Option<StatedParts> {
+    let entry = &contents.stated.entry;
+    let keys = entry.stated_keys();
+    let schedules = || entry.schedules.iter().flatten();
+    if 1 + keys.len() + entry.agents.len() + schedules().count() > count_max {
+        return None;
+    }
+    // Even a manifest that states nothing needs its fleet, so a deletion must contradict it.
+    let mut parts = vec![(digest(["fleet"]), 0)];
+    let json = serde_json::to_value(entry).ok()?;
+    for key in keys {
+        // The value of `files` may only name the files.
+        let value = if key == "files" { contents.of_fleet.clone() } else { json[key].to_string() };
+        parts.push((digest(["setting", key]), digest([value])));
+    }
+    for (id, meaning) in agents_of(contents) {
+        parts.push((digest(["agent", id.as_str()]), digest(meaning)));
+    }
+    for (id, schedule) in schedules() {
+        parts.push((digest(["schedule", id.as_str()]), digest(serde_json::to_vec(schedule))));
+    }
+    let (subjects, values) = parts.into_iter().unzip();
+    Some(StatedParts { subjects, values })
+}
+
+/// The digests of a manifest's fleets.
 #[derive(Clone)]
-pub(crate) struct Digests(pub(crate) BTreeMap<String, u64>);
+pub(crate) struct Digests {
+    pub(crate) by_fleet: BTreeMap<String, u64>,
+    /// The parts of those fleets that the manifest does not claim as a whole.
+    parts: BTreeMap<String, StatedParts>,
+}
 
 /// The claims on the fleets of a manifest. A cluster of an earlier release has none.
 #[derive(Default)]
@@ -58,7 +99,19 @@ impl Digests {
     pub(crate) fn of(fleets: &[Contents], reset: bool) -> Self {
         // The dry run reports an invalid name, together with all other faults.
         let valid = fleets.iter().filter(|it| it.stated.name.parse::<FleetName>().is_ok());
-        Self(valid.map(|it| (it.stated.name.clone(), digest_of(it, reset))).collect())
+        let by_fleet = valid.map(|it| (it.stated.name.clone(), digest_of(it, reset))).collect();
+        Self { by_fleet, parts: BTreeMap::new() }
+    }
+
+    /// Claims only the stated parts of the fleets, so that other manifests can state other parts.
+    pub(crate) fn claim_only_parts(&mut self, fleets: &[Contents]) {
+        let mut room: usize = CLAIM_CALL_PARTS_MAX;
+        for fleet in fleets {
+            if let Some(parts) = parts_of(fleet, room.min(CLAIM_PARTS_MAX)) {
+                room -= parts.subjects.len();
+                self.parts.insert(fleet.stated.name.clone(), parts);
+            }
+        }
     }
 
     /// Returns the claims. With `compared_at`, takes those that are unchanged since that revision.
@@ -68,14 +121,16 @@ impl Digests {
         compared_at: Option<u64>,
         request_id: &str,
     ) -> Result<Claims, Status> {
-        if self.0.is_empty() {
+        if self.by_fleet.is_empty() {
             return Ok(Claims::default());
         }
+        let parts = |name: &String| self.parts.get(name).cloned().unwrap_or_default();
         let request = ClaimFleetsRequest {
-            names: self.0.keys().map(|name| format!("fleets/{name}")).collect(),
-            digests: self.0.values().copied().collect(),
+            names: self.by_fleet.keys().map(|name| format!("fleets/{name}")).collect(),
+            digests: self.by_fleet.values().copied().collect(),
             compared_at,
             request_id: request_id.into(),
+            parts: self.by_fleet.keys().map(parts).collect(),
         };
         let ask = |link| {
             let request = request.clone();
@@ -88,7 +143,7 @@ impl Digests {
         };
         match session.client.call(ask).await {
             Ok(answer) => Ok(Claims {
-                by_fleet: self.0.keys().cloned().zip(answer.claims).collect(),
+                by_fleet: self.by_fleet.keys().cloned().zip(answer.claims).collect(),
                 revision: Some(answer.revision),
                 first_revision: answer.first_revision,
                 left_out_fleets: answer.left_out_fleets,

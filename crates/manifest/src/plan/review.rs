@@ -25,7 +25,7 @@ pub struct ReviewedPlan(BTreeSet<u64>);
 fn of_manifest(digests: &Digests, options: Options) -> u64 {
     let Options { prune, retry, .. } = options;
     let chosen = [prune.map_or(0, |count| count as u64 + 1), retry.into()];
-    digest(digests.0.values().chain(&chosen).map(|it| it.to_be_bytes()))
+    digest(digests.by_fleet.values().chain(&chosen).map(|it| it.to_be_bytes()))
 }
 
 fn of_claim(fleet: &str, since_revision: u64) -> u64 {

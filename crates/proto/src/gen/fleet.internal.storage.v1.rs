@@ -4445,7 +4445,7 @@ impl ::prost::Name for Ban {
     }
 }
 /// The right of one manifest to write a fleet.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Claim {
     /// Digest of the fleet's part of the manifest; 0 if no manifest has the right.
     #[prost(fixed64, tag = "1")]
@@ -4459,6 +4459,12 @@ pub struct Claim {
     /// A number that fleets share once they have been in one manifest.
     #[prost(fixed64, tag = "4")]
     pub group: u64,
+    /// The parts that manifests have stated since `whole_since`. Since rules 13.
+    #[prost(message, repeated, tag = "5")]
+    pub parts: ::prost::alloc::vec::Vec<ClaimedPart>,
+    /// Revision at which the other parts were last claimed; 0 without `parts`. Since rules 13.
+    #[prost(uint64, tag = "6")]
+    pub whole_since: u64,
 }
 impl ::prost::Name for Claim {
     const NAME: &'static str = "Claim";
@@ -4468,6 +4474,29 @@ impl ::prost::Name for Claim {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Claim".into()
+    }
+}
+/// An agent, a schedule or a setting that a manifest has stated.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimedPart {
+    /// Digest of its kind and name.
+    #[prost(fixed64, tag = "1")]
+    pub subject: u64,
+    /// Digest of the stated value.
+    #[prost(fixed64, tag = "2")]
+    pub value: u64,
+    /// Revision of the claim that brought this value.
+    #[prost(uint64, tag = "3")]
+    pub since: u64,
+}
+impl ::prost::Name for ClaimedPart {
+    const NAME: &'static str = "ClaimedPart";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.ClaimedPart".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.ClaimedPart".into()
     }
 }
 /// The tools of one MCP server.
@@ -6523,7 +6552,7 @@ impl ::prost::Name for ClaimFleets {
     }
 }
 /// The wish of a manifest for one fleet.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WantedClaim {
     /// Name of the fleet.
     #[prost(string, tag = "1")]
@@ -6534,6 +6563,9 @@ pub struct WantedClaim {
     /// The revision before the comparison.
     #[prost(uint64, tag = "3")]
     pub compared_at: u64,
+    /// The parts that the manifest states, without `since`; none for the whole fleet. Since rules 13.
+    #[prost(message, repeated, tag = "4")]
+    pub parts: ::prost::alloc::vec::Vec<ClaimedPart>,
 }
 impl ::prost::Name for WantedClaim {
     const NAME: &'static str = "WantedClaim";

@@ -528,6 +528,7 @@ pub mod usage_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -648,6 +649,7 @@ pub mod usage_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with UsageServiceServer.
@@ -1732,6 +1734,7 @@ pub mod fleet_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1988,6 +1991,7 @@ pub mod fleet_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with FleetServiceServer.
@@ -3355,6 +3359,7 @@ pub mod home_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -3785,6 +3790,7 @@ pub mod home_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HomeServiceServer.
@@ -6966,6 +6972,7 @@ pub mod agent_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -7451,6 +7458,7 @@ pub mod agent_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AgentServiceServer.
@@ -8963,6 +8971,7 @@ pub mod backup_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -9316,6 +9325,7 @@ pub mod backup_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
@@ -10199,6 +10209,7 @@ pub mod join_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -10352,6 +10363,7 @@ pub mod join_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with JoinServiceServer.
@@ -11741,6 +11753,7 @@ pub mod node_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -12194,6 +12207,7 @@ pub mod node_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodeServiceServer.
@@ -14131,6 +14145,7 @@ pub mod task_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -14571,6 +14586,7 @@ pub mod task_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TaskServiceServer.
@@ -16196,6 +16212,7 @@ pub mod access_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -16569,6 +16586,7 @@ pub mod access_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServiceServer.
@@ -17368,6 +17386,7 @@ pub mod audit_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -17488,6 +17507,7 @@ pub mod audit_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AuditServiceServer.
@@ -17897,8 +17917,9 @@ pub struct UpdateAgentRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version.
+    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version, and
+    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -17969,8 +17990,9 @@ pub struct UpdateFleetRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version.
+    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version, and
+    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -18044,8 +18066,9 @@ pub struct UpdateFleetAndAgentsRequest {
     /// that `fleet` lacks is cleared. The mask "name" leaves the fleet as it is.
     #[prost(message, optional, tag = "91")]
     pub fleet_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version.
+    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version, and
+    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -18372,6 +18395,7 @@ pub mod change_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -18710,6 +18734,7 @@ pub mod change_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ChangeServiceServer.
@@ -19420,8 +19445,9 @@ pub struct SetScheduleRequest {
     /// Idempotency key.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
-    /// Version of the API that the client knows; 12 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version.
+    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
+    /// their values. With 0, the newest field that the request sets or names gives the version, and
+    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -19635,6 +19661,7 @@ pub mod schedule_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -19862,6 +19889,7 @@ pub mod schedule_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ScheduleServiceServer.
@@ -20566,7 +20594,7 @@ pub struct Compatibility {
     /// A request that a provider refuses as invalid goes to no fallback.
     #[prost(bool, optional, tag = "8")]
     pub refusals_skip_fallbacks: ::core::option::Option<bool>,
-    /// Failed chats neither hold a change up nor put it back.
+    /// Failed chats neither hold a change up nor put it back, and fail no apply.
     #[prost(bool, optional, tag = "9")]
     pub trials_ignore_chats: ::core::option::Option<bool>,
 }
@@ -21112,6 +21140,7 @@ pub mod cluster_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -21450,6 +21479,7 @@ pub mod cluster_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServiceServer.
@@ -22866,6 +22896,7 @@ pub mod conversation_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -23282,6 +23313,7 @@ pub mod conversation_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ConversationServiceServer.
@@ -24233,6 +24265,7 @@ pub mod domain_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -24406,6 +24439,7 @@ pub mod domain_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DomainServiceServer.
@@ -24802,6 +24836,7 @@ pub mod event_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -24930,6 +24965,7 @@ pub mod event_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventServiceServer.
@@ -25490,6 +25526,7 @@ pub mod grant_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -25750,6 +25787,7 @@ pub mod grant_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with GrantServiceServer.
@@ -26688,6 +26726,7 @@ pub mod hosting_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -26971,6 +27010,7 @@ pub mod hosting_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with HostingServiceServer.
@@ -27950,7 +27990,7 @@ impl ::prost::Name for FleetResult {
     }
 }
 /// Request for ManifestService.ClaimFleets.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct ClaimFleetsRequest {
     /// Resource names of the fleets, which need not exist: "fleets/{fleet}".
@@ -27966,6 +28006,10 @@ pub struct ClaimFleetsRequest {
     /// Idempotency key of the whole apply.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// For each of `names`, the parts that the manifest states. Without this list, the manifest
+    /// contradicts every other manifest of its fleets.
+    #[prost(message, repeated, tag = "5")]
+    pub parts: ::prost::alloc::vec::Vec<StatedParts>,
 }
 impl ::prost::Name for ClaimFleetsRequest {
     const NAME: &'static str = "ClaimFleetsRequest";
@@ -27975,6 +28019,28 @@ impl ::prost::Name for ClaimFleetsRequest {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ClaimFleetsRequest".into()
+    }
+}
+/// The agents, schedules and settings that a manifest states for one fleet. Both lists are empty if
+/// the apply may also write what the manifest does not state, as a prune does.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct StatedParts {
+    /// For each part, a digest of its kind and name; at most 1,000.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub subjects: ::prost::alloc::vec::Vec<u64>,
+    /// For each of `subjects`, a digest of the stated value.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for StatedParts {
+    const NAME: &'static str = "StatedParts";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.StatedParts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.StatedParts".into()
     }
 }
 /// Response of ManifestService.ClaimFleets.
@@ -28020,6 +28086,14 @@ pub struct FleetClaim {
     /// True if the fleet is suspended.
     #[prost(bool, tag = "4")]
     pub suspended: bool,
+    /// Revision of the latest claim or deletion that contradicts the stated `parts`; 0 for none. If
+    /// the field is absent, as before all voters are upgraded, `since_revision` counts.
+    #[prost(uint64, optional, tag = "5")]
+    pub rival_revision: ::core::option::Option<u64>,
+    /// Revision at which one of the stated `parts` last got another value. If the field is absent,
+    /// `since_revision` counts.
+    #[prost(uint64, optional, tag = "6")]
+    pub parts_revision: ::core::option::Option<u64>,
 }
 impl ::prost::Name for FleetClaim {
     const NAME: &'static str = "FleetClaim";
@@ -28039,6 +28113,7 @@ pub mod manifest_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -28161,7 +28236,7 @@ pub mod manifest_service_client {
         /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
         /// of WaitService. If the call ends early, begun changes go on and later steps are left out. Repeat
         /// the call, and it does only what is left. The call fails with APPLY_OVERTAKEN if a later call has
-        /// applied another manifest to one of its fleets.
+        /// applied another manifest to one of its fleets, unless both manifests can be in force together.
         pub async fn apply_manifest(
             &mut self,
             request: impl tonic::IntoRequest<super::ApplyManifestRequest>,
@@ -28219,6 +28294,7 @@ pub mod manifest_service_client {
         /// Read the claims without `compared_at`, compare, and call again with the returned `revision`.
         /// Then send each write with the new `revision` in the metadata `fleet-planned-at`. A write fails
         /// with APPLY_OVERTAKEN once another manifest has claimed its fleet, or the fleet was deleted.
+        /// If `rival_revision` then shows no contradiction, compare and claim again.
         pub async fn claim_fleets(
             &mut self,
             request: impl tonic::IntoRequest<super::ClaimFleetsRequest>,
@@ -28254,6 +28330,7 @@ pub mod manifest_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ManifestServiceServer.
@@ -28275,7 +28352,7 @@ pub mod manifest_service_server {
         /// A dry run comes first, and nothing changes if it finds a fault. A failed wait gives the reasons
         /// of WaitService. If the call ends early, begun changes go on and later steps are left out. Repeat
         /// the call, and it does only what is left. The call fails with APPLY_OVERTAKEN if a later call has
-        /// applied another manifest to one of its fleets.
+        /// applied another manifest to one of its fleets, unless both manifests can be in force together.
         async fn apply_manifest(
             &self,
             request: tonic::Request<super::ApplyManifestRequest>,
@@ -28297,6 +28374,7 @@ pub mod manifest_service_server {
         /// Read the claims without `compared_at`, compare, and call again with the returned `revision`.
         /// Then send each write with the new `revision` in the metadata `fleet-planned-at`. A write fails
         /// with APPLY_OVERTAKEN once another manifest has claimed its fleet, or the fleet was deleted.
+        /// If `rival_revision` then shows no contradiction, compare and claim again.
         async fn claim_fleets(
             &self,
             request: tonic::Request<super::ClaimFleetsRequest>,
@@ -28879,6 +28957,7 @@ pub mod notifier_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -29079,6 +29158,7 @@ pub mod notifier_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NotifierServiceServer.
@@ -29671,6 +29751,7 @@ pub mod secret_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -29877,6 +29958,7 @@ pub mod secret_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with SecretServiceServer.
@@ -30511,6 +30593,7 @@ pub mod bot_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -30742,6 +30825,7 @@ pub mod bot_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BotServiceServer.
@@ -31309,6 +31393,7 @@ pub mod token_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -31485,6 +31570,7 @@ pub mod token_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with TokenServiceServer.
@@ -31817,7 +31903,8 @@ pub struct WaitForAgentsRequest {
     #[prost(bool, tag = "11")]
     pub ignore_logins: bool,
     /// If true, the call fails for a ready agent whose condition says that it does not serve. Only a
-    /// channel that awaits its link fails no agent without `bot`.
+    /// channel that awaits its link fails no agent without `bot`. With the cluster's setting
+    /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING.
     #[prost(bool, tag = "12")]
     pub must_serve: bool,
 }
@@ -32153,6 +32240,7 @@ pub mod wait_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -32364,6 +32452,7 @@ pub mod wait_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WaitServiceServer.
@@ -32877,6 +32966,7 @@ pub mod watch_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -33001,6 +33091,7 @@ pub mod watch_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WatchServiceServer.

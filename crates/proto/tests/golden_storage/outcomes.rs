@@ -1,9 +1,10 @@
 //! Examples of apply rules 12: uncopied and lost writes, bans, and tries of parked agents.
+//! The claims with parts are of rules 13.
 
 use fleet_core::{
     Cause, EvictAgents, HomePlan, MovePolicy, Operation as Op, PlaceAgents, Record, SetMovePolicy,
     commands::{ClaimFleets, NoteWrites, SetBans, SetCompatibility, WantedClaim, WritesNote},
-    model::{AgentKind, Ban, Bounds, Claim, Tenancy, Writes},
+    model::{AgentKind, Ban, Bounds, Claim, ClaimedPart, Tenancy, Writes},
 };
 use fleet_types::{Epoch, Generation, NodeId, Revision, Timestamp};
 
@@ -23,8 +24,15 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         loss: Some((NodeId(5), Timestamp(8))),
         accepted: Generation(3),
     };
+    let claim =
+        Claim { digest: 7, since: Revision(8), written: Revision(9), group: 6, ..Claim::default() };
+    let parts = [(1, ClaimedPart { value: 2, since: Revision(5) })].into();
+    let with_parts = Tenancy {
+        claim: Claim { parts, whole_since: Revision(4), ..claim.clone() },
+        ..Tenancy::new(agent().fleet)
+    };
     let tenancy = Tenancy {
-        claim: Claim { digest: 7, since: Revision(8), written: Revision(9), group: 6 },
+        claim,
         absent_nodes: [(NodeId(5), Epoch(2))].into(),
         ..Tenancy::new(agent().fleet)
     };
@@ -40,12 +48,17 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         }
         Some(record)
     });
-    changed.chain([Record::Tenancy(tenancy)])
+    changed.chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
 }
 
 pub fn operations() -> Vec<Op> {
     let note = |note| Op::NoteWrites(NoteWrites { agents: vec![(agent(), Generation(3))], note });
     let homes = HomePlan { losses: [agent()].into(), ..HomePlan::default() };
+    let claim = |parts| {
+        let wanted =
+            WantedClaim { fleet: agent().fleet, digest: 7, compared_at: Revision(9), parts };
+        Op::ClaimFleets(ClaimFleets { claims: vec![wanted] })
+    };
     vec![
         note(WritesNote::Uncopied),
         note(WritesNote::Copied),
@@ -56,9 +69,7 @@ pub fn operations() -> Vec<Op> {
         }),
         Op::EvictAgents(EvictAgents { agents: Vec::new(), cause: Cause::Failure }),
         Op::PlaceAgents(PlaceAgents { moves: vec![(agent(), NodeId(6))], homes }),
-        Op::ClaimFleets(ClaimFleets {
-            claims: vec![WantedClaim { fleet: agent().fleet, digest: 7, compared_at: Revision(9) }],
-        }),
+        claim([].into()),
         Op::SetCompatibility(SetCompatibility {
             updates_clear_fields: Some(true),
             webhooks_pass_errors: Some(false),
@@ -67,5 +78,6 @@ pub fn operations() -> Vec<Op> {
             trials_ignore_chats: Some(true),
             ..Default::default()
         }),
+        claim([(1, 2), (3, 4)].into()),
     ]
 }

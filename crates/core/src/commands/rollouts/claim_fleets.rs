@@ -8,20 +8,28 @@
 //! An apply claims its fleets after the comparison, and each write states the revision at which
 //! the apply held these claims. A lock would need a timeout, and would keep a correction waiting.
 //!
+//! Only one manifest has the claim at a time, because each write carries all settings of the fleet.
+//! But the claim remembers the parts that the manifests state. So an apply that has lost the claim
+//! can tell whether the other one contradicts it. If not, the apply compares and claims again.
+//!
 //! # Guarantees
 //! - A claim takes effect only if no apply has written the fleet since the comparison.
 //! - A write is refused once another manifest has the claim, or the fleet was deleted or purged.
 //! - Applies of equal manifests share one claim.
+//! - A claim without parts, as for a prune, contradicts every other manifest.
 
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
-use fleet_types::{FleetName, Revision};
+use fleet_types::{FleetName, Revision, limits::CLAIM_PARTS_MAX};
 
 use crate::{
     commands::{Apply, Command, Context, Operation, Outcome},
-    model::{Claim, Tenancy},
+    model::{Claim, ClaimedPart, Tenancy},
     rejection::{FleetRejection, Rejection},
-    rules::RULES_OF_CLAIMS,
+    rules::{RULES_OF_CLAIMED_PARTS, RULES_OF_CLAIMS},
     state::State,
 };
 
@@ -34,6 +42,58 @@ pub struct WantedClaim {
     pub digest: u64,
     /// The revision before the comparison.
     pub compared_at: Revision,
+    /// Digests of the stated values, by the digests of their names. Empty for the whole fleet.
+    pub parts: BTreeMap<u64, u64>,
+}
+
+impl Claim {
+    /// Returns whether `wanted` would leave this claim as it is, however fresh its comparison.
+    pub fn satisfies(&self, wanted: &WantedClaim) -> bool {
+        self.digest == wanted.digest && self.parts.is_empty() == wanted.parts.is_empty()
+    }
+
+    /// Returns the revision at which one of the wanted parts last got another value.
+    pub fn parts_since(&self, wanted: &WantedClaim) -> Revision {
+        self.latest(wanted, |_, _| true)
+    }
+
+    /// Returns the revision of the latest claim or deletion that contradicts the wanted parts.
+    pub fn rival_since(&self, wanted: &WantedClaim) -> Revision {
+        self.latest(wanted, |part, value| part.value != value)
+    }
+
+    fn latest(&self, wanted: &WantedClaim, counts: fn(&ClaimedPart, u64) -> bool) -> Revision {
+        if self.parts.is_empty() || wanted.parts.is_empty() {
+            return self.since;
+        }
+        let since = |(subject, value): (&u64, &u64)| match self.parts.get(subject) {
+            Some(part) => counts(part, *value).then_some(part.since),
+            None => Some(self.whole_since),
+        };
+        wanted.parts.iter().filter_map(since).max().unwrap_or_default()
+    }
+
+    /// Returns the claim after it has passed to `wanted`.
+    fn passed_to(&self, wanted: &WantedClaim, group: u64, since: Revision) -> Self {
+        let mut new =
+            Self { digest: wanted.digest, since, written: self.written, group, ..Self::default() };
+        if wanted.parts.is_empty() {
+            return new;
+        }
+        new.parts.clone_from(&self.parts);
+        new.whole_since = if self.parts.is_empty() { self.since } else { self.whole_since };
+        for (&subject, &value) in &wanted.parts {
+            if self.parts.get(&subject).is_none_or(|it| it.value != value) {
+                new.parts.insert(subject, ClaimedPart { value, since });
+            }
+        }
+        if new.parts.len() > CLAIM_PARTS_MAX {
+            // A forgotten part may have had any value, so it must count as claimed just now.
+            new.parts.retain(|subject, _| wanted.parts.contains_key(subject));
+            new.whole_since = since;
+        }
+        new
+    }
 }
 
 /// Claims those fleets whose comparisons still hold. The caller reads which ones these are.
@@ -45,8 +105,16 @@ pub struct ClaimFleets {
 
 impl State {
     /// Returns the claim on a name.
-    pub fn claim(&self, fleet: &FleetName) -> Claim {
-        self.tenancy(fleet).map(|it| it.claim).unwrap_or_default()
+    pub fn claim(&self, fleet: &FleetName) -> &Claim {
+        static NONE: Claim = Claim {
+            digest: 0,
+            since: Revision(0),
+            written: Revision(0),
+            group: 0,
+            parts: BTreeMap::new(),
+            whole_since: Revision(0),
+        };
+        self.tenancy(fleet).map_or(&NONE, |it| &it.claim)
     }
 
     fn put_claim(&mut self, fleet: &FleetName, claim: Claim) {
@@ -56,22 +124,27 @@ impl State {
 
 impl Apply for ClaimFleets {
     fn min_rules(&self) -> u32 {
-        RULES_OF_CLAIMS
+        let has_parts = self.claims.iter().any(|it| !it.parts.is_empty());
+        if has_parts { RULES_OF_CLAIMED_PARTS } else { RULES_OF_CLAIMS }
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut groups = self.claims.iter().map(|it| state.claim(&it.fleet).group);
         // The revision would not do, because the commands of one entry share it.
         let group = groups.find(|it| *it != 0).or(self.claims.first().map(|it| it.digest));
-        for WantedClaim { fleet, digest, compared_at } in &self.claims {
-            let old = state.claim(fleet);
-            if old.digest != *digest && old.since.max(old.written) <= *compared_at {
-                let group = group.unwrap_or_default();
-                state.put_claim(
-                    fleet,
-                    Claim { digest: *digest, since: context.revision, group, ..old },
-                );
-            }
+        for wanted in &self.claims {
+            let old = state.claim(&wanted.fleet);
+            let new = if old.satisfies(wanted) {
+                continue;
+            } else if old.digest == wanted.digest {
+                // The same manifest comes with or without a prune, and keeps its right.
+                old.passed_to(wanted, old.group, old.since)
+            } else if old.since.max(old.written) <= wanted.compared_at {
+                old.passed_to(wanted, group.unwrap_or_default(), context.revision)
+            } else {
+                continue;
+            };
+            state.put_claim(&wanted.fleet, new);
         }
         Ok(Outcome::Done(context.revision))
     }
@@ -123,7 +196,51 @@ pub(in crate::commands) fn note(state: &mut State, command: &Command, revision: 
     }
     if command.planned_at.is_some() {
         for fleet in written_fleets(&command.operation) {
-            state.put_claim(fleet, Claim { written: revision, ..state.claim(fleet) });
+            state.put_claim(fleet, Claim { written: revision, ..state.claim(fleet).clone() });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::Timestamp;
+
+    use super::*;
+
+    fn wanted(digest: u64, parts: impl IntoIterator<Item = (u64, u64)>) -> WantedClaim {
+        let fleet = "f".parse().unwrap();
+        WantedClaim { fleet, digest, compared_at: Revision(99), parts: parts.into_iter().collect() }
+    }
+
+    /// Lets the manifests claim at the revisions 1, 2 and so on. Returns the revision of the rival
+    /// of the first manifest, and the revision of its parts.
+    fn fate_of_first(manifests: &[&WantedClaim]) -> [u64; 2] {
+        let mut state = State::default();
+        for (revision, wanted) in (1..).map(Revision).zip(manifests) {
+            let context = Context { rules: RULES_OF_CLAIMED_PARTS, revision, at: Timestamp(0) };
+            let command = ClaimFleets { claims: [WantedClaim::clone(wanted)].into() };
+            command.apply(&mut state, context).unwrap();
+        }
+        let claim = state.claim(&manifests[0].fleet);
+        assert!(claim.parts.len() <= CLAIM_PARTS_MAX);
+        [claim.rival_since(manifests[0]).0, claim.parts_since(manifests[0]).0]
+    }
+
+    #[test]
+    fn only_another_value_or_a_whole_claim_contradicts_a_manifest() {
+        let first = wanted(1, [(1, 1), (2, 1)]);
+        let beside = wanted(2, [(1, 1), (3, 1)]);
+        let other_value = wanted(3, [(2, 2)]);
+        let pruning = wanted(2, []);
+        let large = wanted(4, (10..).take(CLAIM_PARTS_MAX).map(|subject| (subject, 1)));
+        assert_eq!(fate_of_first(&[&first, &beside]), [0, 1]);
+        assert_eq!(fate_of_first(&[&first, &other_value, &beside]), [2, 2]);
+        assert_eq!(fate_of_first(&[&first, &other_value, &first]), [0, 3]);
+        assert_eq!(fate_of_first(&[&first, &pruning, &other_value]), [3, 3]);
+        assert_eq!(fate_of_first(&[&first, &pruning, &wanted(5, [(9, 1)])]), [2, 2]);
+        assert_eq!(fate_of_first(&[&first, &beside, &pruning]), [2, 2]);
+        assert_eq!(fate_of_first(&[&pruning, &first]), [2, 2]);
+        assert_eq!(fate_of_first(&[&first, &wanted(1, []), &first, &beside]), [0, 1]);
+        assert_eq!(fate_of_first(&[&first, &large]), [2, 2]);
     }
 }

@@ -31,7 +31,7 @@ pub struct Suspension {
 }
 
 /// The right of one manifest to write a fleet. See [`ClaimFleets`](crate::commands::ClaimFleets).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     /// Digest of the fleet's part of the manifest; 0 if no manifest has the right.
     pub digest: u64,
@@ -41,6 +41,20 @@ pub struct Claim {
     pub written: Revision,
     /// A number that fleets share once they have been in one manifest; 0 for none.
     pub group: u64,
+    /// The parts that manifests have stated since `whole_since`, by the digests of their names.
+    /// Empty if the present right covers the whole fleet.
+    pub parts: BTreeMap<u64, ClaimedPart>,
+    /// Revision at which all other parts were last claimed; 0 without `parts`.
+    pub whole_since: Revision,
+}
+
+/// An agent, a schedule or a setting that a manifest has stated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClaimedPart {
+    /// Digest of the stated value.
+    pub value: u64,
+    /// Revision of the claim that brought this value.
+    pub since: Revision,
 }
 
 /// The record of a name whose fleet has had bounds, or was applied, suspended, deleted or purged.

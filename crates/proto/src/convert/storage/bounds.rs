@@ -2,7 +2,7 @@
 
 use fleet_core::{
     commands::{ClaimFleets, ConfirmFleetPurged, ContinuePurge, PurgeFleet, WantedClaim},
-    model::{AgentDefaults, Bounds, Claim, Suspension, Tenancy},
+    model::{AgentDefaults, Bounds, Claim, ClaimedPart, Suspension, Tenancy},
 };
 use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Revision, Timestamp};
 
@@ -80,14 +80,42 @@ pub(super) fn get_bounds(bounds: wire::Bounds) -> Result<Bounds> {
     })
 }
 
+fn put_claim(claim: &Claim) -> wire::Claim {
+    let put = |(subject, part): (&u64, &ClaimedPart)| wire::ClaimedPart {
+        subject: *subject,
+        value: part.value,
+        since: part.since.0,
+    };
+    wire::Claim {
+        digest: claim.digest,
+        since: claim.since.0,
+        written: claim.written.0,
+        group: claim.group,
+        parts: claim.parts.iter().map(put).collect(),
+        whole_since: claim.whole_since.0,
+    }
+}
+
+fn get_claim(claim: &wire::Claim) -> Claim {
+    let get = |it: &wire::ClaimedPart| {
+        (it.subject, ClaimedPart { value: it.value, since: Revision(it.since) })
+    };
+    Claim {
+        digest: claim.digest,
+        since: Revision(claim.since),
+        written: Revision(claim.written),
+        group: claim.group,
+        parts: claim.parts.iter().map(get).collect(),
+        whole_since: Revision(claim.whole_since),
+    }
+}
+
 pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
-    let Claim { digest, since, written, group } = tenancy.claim;
-    let claim = wire::Claim { digest, since: since.0, written: written.0, group };
     wire::TenancyRecord {
         fleet: tenancy.fleet.to_string(),
         is_bounded: tenancy.is_bounded,
         keys: tenancy.keys.iter().map(ToString::to_string).collect(),
-        claim: (tenancy.claim != Claim::default()).then_some(claim),
+        claim: (tenancy.claim != Claim::default()).then(|| put_claim(&tenancy.claim)),
         absent_nodes: tenancy.absent_nodes.iter().map(|(node, epoch)| (node.0, epoch.0)).collect(),
         stage: put_purge_stage(tenancy.stage),
         purge: tenancy.purge,
@@ -104,12 +132,11 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
 
 pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
     let billed_as: Option<&String> = Some(&tenancy.billed_as).filter(|name| !name.is_empty());
-    let wire::Claim { digest, since, written, group } = tenancy.claim.unwrap_or_default();
     Ok(Tenancy {
         fleet: parse("fleet", &tenancy.fleet)?,
         is_bounded: tenancy.is_bounded,
         keys: tenancy.keys.iter().map(|key| parse("secret", key)).collect::<Result<_>>()?,
-        claim: Claim { digest, since: Revision(since), written: Revision(written), group },
+        claim: tenancy.claim.as_ref().map(get_claim).unwrap_or_default(),
         absent_nodes: tenancy
             .absent_nodes
             .into_iter()
@@ -159,10 +186,12 @@ pub(super) fn get_confirm(confirm: &wire::ConfirmFleetPurged) -> Result<ConfirmF
 }
 
 pub(super) fn put_claims(command: &ClaimFleets) -> wire::ClaimFleets {
+    let part = |(&subject, &value): (&u64, &u64)| wire::ClaimedPart { subject, value, since: 0 };
     let put = |it: &WantedClaim| wire::WantedClaim {
         fleet: it.fleet.to_string(),
         digest: it.digest,
         compared_at: it.compared_at.0,
+        parts: it.parts.iter().map(part).collect(),
     };
     wire::ClaimFleets { claims: command.claims.iter().map(put).collect() }
 }
@@ -173,6 +202,7 @@ pub(super) fn get_claims(command: &wire::ClaimFleets) -> Result<ClaimFleets> {
             fleet: parse("fleet", &it.fleet)?,
             digest: it.digest,
             compared_at: Revision(it.compared_at),
+            parts: it.parts.iter().map(|part| (part.subject, part.value)).collect(),
         })
     };
     Ok(ClaimFleets { claims: command.claims.iter().map(get).collect::<Result<_>>()? })

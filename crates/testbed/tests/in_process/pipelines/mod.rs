@@ -1,6 +1,7 @@
 //! Applies that overlap, repeat and fail in part.
 
 mod random;
+mod shared;
 
 use std::time::Duration;
 
