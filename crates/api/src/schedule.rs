@@ -21,6 +21,7 @@ use fleet_core::{
 use fleet_proto::{
     convert::tasks as convert,
     error::from_rejection,
+    later_fields::keep,
     resource,
     v1::{self, schedule_service_server::ScheduleService},
 };
@@ -36,6 +37,7 @@ use super::{
         submit::{check_attempts, check_session, check_text, parse_group, parse_time},
     },
 };
+use crate::client_version::{ClientVersion, Kept};
 
 /// Longest delay with which a missed time fires, unless the owner states one, in milliseconds.
 const CATCH_UP_MS: u64 = 3_600 * 1_000;
@@ -86,21 +88,26 @@ impl Api {
         Ok((key, terms))
     }
 
-    /// Gives a schedule the present values of the fields that are later than `version`.
+    /// Gives a schedule the present values of the fields that are later than the client.
     async fn completed_schedule(
         &self,
         mut new: v1::Schedule,
-        version: u32,
-    ) -> Result<(v1::Schedule, Vec<String>), Status> {
+        client: ClientVersion,
+    ) -> Result<(v1::Schedule, Kept), Status> {
         let key = parse_name("schedule.name", &new.name)?;
-        let old =
-            self.read(|state| state.schedules().get(&key).map(|it| convert::schedule(it))).await?;
-        let mut kept = Vec::new();
-        if let Some(mut old) = old {
+        let old = self.read(|state| {
+            let stored = state.schedules().get(&key)?;
+            let mut old = convert::schedule(stored);
+            // Only a stated value can be kept.
             if !old.attempts_stated {
                 old.attempts_max = 0;
             }
-            kept = fleet_proto::later_fields::keep("schedule", &old, &mut new, version);
+            old.attempt_timeout.take_if(|_| stored.terms.attempt_ms.is_none());
+            Some(old)
+        });
+        let mut kept = Kept::default();
+        if let Some(old) = old.await? {
+            kept = client.complete(&mut new, |new, version| keep("schedule", &old, new, version));
         }
         Ok((new, kept))
     }
@@ -123,11 +130,10 @@ impl ScheduleService for Api {
     ) -> Result<Response<v1::SetScheduleResponse>, Status> {
         let caller = Caller::of(&request)?;
         let message = request.get_ref();
-        let client = self.client_version(&request, message.api_version, &message.request_id);
+        let client = self.client_version(&request, message.api_version, &message.request_id, &[]);
         let mut request = request.into_inner();
         let stated = request.schedule.get_or_insert_default();
-        let (completed, kept_fields) =
-            self.completed_schedule(stated.clone(), client.assumed()).await?;
+        let (completed, kept) = self.completed_schedule(stated.clone(), client).await?;
         let (key, terms) = self.parse_schedule(&caller, &completed)?;
         // The log holds a hash of the request, from which a reader could guess a short prompt.
         stated.text =
@@ -142,6 +148,7 @@ impl ScheduleService for Api {
                 key.0, key.1,
             ))));
         }
+        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
         let next_times = std::iter::successors(Some(next), |time| times.after(*time));
         let response = v1::SetScheduleResponse {
             kept_fields,

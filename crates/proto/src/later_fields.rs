@@ -17,7 +17,7 @@ use prost_reflect::{DynamicMessage, FieldDescriptor, MessageDescriptor, Value};
 use crate::json::descriptor;
 
 /// Version of the API of this build. Raise it after each release.
-pub const API_VERSION: u32 = 12;
+pub const API_VERSION: u32 = 13;
 /// Version of the first release with updates, which every client of an update knows.
 const FIRST_VERSION: u32 = 8;
 
@@ -95,7 +95,7 @@ pub fn version_of_mask<M: Name>(paths: &[String]) -> u32 {
 /// Gives each unset field of `new` that is later than `version` its value in `old`. Returns the
 /// paths of these fields, each below `path`.
 ///
-/// An entry that `new` lacks in a map stays removed, with all its fields.
+/// A message or an entry of a map that `new` lacks stays removed, with all its fields.
 pub fn keep<M: Name + Default>(path: &str, old: &M, new: &mut M, version: u32) -> Vec<String> {
     if version >= API_VERSION {
         return Vec::new();
@@ -125,6 +125,10 @@ fn restore(
         if version_of(&field) > version && !new.has_field(&field) {
             new.set_field(&field, present.clone());
             kept.push(path);
+            continue;
+        }
+        // Only `requests` is a mere group of fields, which a client leaves out if all are unset.
+        if !new.has_field(&field) && field.name() != "requests" {
             continue;
         }
         let mut stated: Value = new.get_field(&field).into_owned();

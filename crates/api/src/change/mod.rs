@@ -8,6 +8,8 @@ mod steer;
 mod update;
 mod view;
 
+use std::slice;
+
 use fleet_core::{Operation, Outcome, Rejection};
 use fleet_proto::{
     convert::api as convert,
@@ -32,7 +34,7 @@ pub(super) use self::update::{parse_at_once, parse_trial};
 
 use self::update::{Options, Updated};
 use super::Api;
-use crate::client_version::{ClientVersion, keep_in_fleet, keep_in_spec};
+use crate::client_version::{ClientVersion, Kept, keep_in_fleet, keep_in_spec};
 
 fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths.clone()).unwrap_or_default()
@@ -63,6 +65,28 @@ fn agent_mask(mask: Option<&FieldMask>) -> Result<Vec<String>, Status> {
             };
             Err(bad_mask((path.clone(), why.into())))
         }
+    }
+}
+
+/// Returns the request id as evidence of the command line, which always sends a mask where a call
+/// has `update_mask`.
+fn id_if_masked<'a>(mask: Option<&FieldMask>, request_id: &'a str) -> &'a str {
+    if mask.is_some() { request_id } else { "" }
+}
+
+/// Clears the values that an update must not take over from the present specification.
+fn drop_unnamed(spec: &mut v1::AgentSpec, paths: &[String]) {
+    if !paths.iter().any(|path| path == "spec" || path == "spec.version") {
+        // The request states no version, so the agent keeps the one that it is to have.
+        spec.version.clear();
+    }
+    let names = |field: &str| paths.iter().any(|path| *path == format!("spec.requests.{field}"));
+    if let Some(requests) = &mut spec.requests
+        && names("memory_bytes")
+        && !names("resting_memory_bytes")
+    {
+        // The figure for rest belongs to the previous memory.
+        requests.resting_memory_bytes = 0;
     }
 }
 
@@ -97,7 +121,7 @@ impl Api {
         new: Option<v1::Fleet>,
         mask: Option<&FieldMask>,
         client: &mut ClientVersion,
-    ) -> Result<(v1::Fleet, Vec<String>), Status> {
+    ) -> Result<(v1::Fleet, Kept), Status> {
         let new: v1::Fleet = new.unwrap_or_default();
         let paths: Vec<String> = parse_mask(mask);
         let is_output =
@@ -113,23 +137,25 @@ impl Api {
         }
         client.shown = client.shown.max(version_of_mask::<v1::Fleet>(&paths));
         client.check_echo(&merged, &new);
-        let kept = keep_in_fleet(&old, &mut merged, client.assumed());
+        let kept = keep_in_fleet(&old, &mut merged, *client);
         Ok((v1::Fleet { name: new.name, etag: new.etag, ..merged }, kept))
     }
 
-    /// Gives agents the present values of the fields that are later than `version`.
+    /// Gives agents the present values of the fields that are later than the client.
     fn completed_agents(
         &self,
+        fleet: &v1::Fleet,
         mut agents: Vec<Agent>,
-        version: u32,
-        kept: &mut Vec<String>,
+        client: ClientVersion,
+        kept: &mut Kept,
     ) -> Vec<Agent> {
-        for agent in agents.iter_mut().filter(|_| version < API_VERSION) {
+        for agent in agents.iter_mut().filter(|_| client.assumed() < API_VERSION) {
             // The update refuses invalid and unknown names.
             let Ok(id) = resource::parse_agent("agents.name", &agent.name) else { continue };
             let old = self.raft.read(|state| convert::agent(state, state.agent(&id)?).spec);
             if let Some((old, new)) = old.zip(agent.spec.as_mut()) {
-                kept.extend(keep_in_spec(&format!("agents.{}.spec", id.agent), &old, new, version));
+                let path = format!("agents.{}.spec", id.agent);
+                kept.extend(keep_in_spec(&path, fleet, &old, new, client));
             }
         }
         agents
@@ -165,9 +191,14 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateAgentRequest>,
     ) -> Result<Response<UpdateAgentResponse>, Status> {
-        let shown = self.client_version(&request, request.get_ref().api_version, "").shown;
+        let message = request.get_ref();
+        let new = message.agent.clone().unwrap_or_default();
+        let request_id = id_if_masked(message.update_mask.as_ref(), &message.request_id);
+        let mut client =
+            self.client_version(&request, message.api_version, request_id, slice::from_ref(&new));
+        // The mask of the command line names each field that it clears.
+        client.may_be_command_line = false;
         let request = request.into_inner();
-        let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
         let found = self.read(|state| {
@@ -183,26 +214,13 @@ impl ChangeService for Api {
             fleet.limits = None;
         }
         let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
-        let mut kept_fields = Vec::new();
+        client.shown = client.shown.max(version_of_mask::<Agent>(&paths));
+        let mut kept = Kept::default();
         if let Some((old, new)) = old.spec.as_ref().zip(merged.spec.as_mut()) {
-            kept_fields =
-                keep_in_spec("agent.spec", old, new, shown.max(version_of_mask::<Agent>(&paths)));
+            kept = keep_in_spec("agent.spec", &fleet, old, new, client);
+            drop_unnamed(new, &paths);
         }
-        if let Some(spec) = &mut merged.spec
-            && !paths.iter().any(|path| path == "spec" || path == "spec.version")
-        {
-            // The request states no version, so the agent keeps the one that it is to have.
-            spec.version.clear();
-        }
-        let names =
-            |field: &str| paths.iter().any(|path| *path == format!("spec.requests.{field}"));
-        if let Some(requests) = merged.spec.as_mut().and_then(|spec| spec.requests.as_mut())
-            && names("memory_bytes")
-            && !names("resting_memory_bytes")
-        {
-            // The figure for rest belongs to the previous memory.
-            requests.resting_memory_bytes = 0;
-        }
+        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
         let agent = Agent { name: new.name, spec: merged.spec, etag: new.etag, ..Agent::default() };
         let options = Options {
             request_id: &request.request_id,
@@ -229,15 +247,15 @@ impl ChangeService for Api {
         request: Request<UpdateFleetRequest>,
     ) -> Result<Response<UpdateFleetResponse>, Status> {
         let message = request.get_ref();
-        let mut client = self.client_version(&request, message.api_version, &message.request_id);
-        // The command line always sends a mask in this call.
-        client.may_be_command_line &= message.update_mask.is_some();
+        let request_id = id_if_masked(message.update_mask.as_ref(), &message.request_id);
+        let mut client = self.client_version(&request, message.api_version, request_id, &[]);
         let request = request.into_inner();
         let name = fleet_name(request.fleet.as_ref())?;
         let _turn = self.change_turns.of(&name).lock().await;
-        let (fleet, kept_fields) = self
+        let (fleet, kept) = self
             .masked_fleet(request.fleet.clone(), request.update_mask.as_ref(), &mut client)
             .await?;
+        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
         let options = Options {
             request_id: &request.request_id,
             validate_only: request.validate_only,
@@ -262,14 +280,19 @@ impl ChangeService for Api {
         request: Request<UpdateFleetAndAgentsRequest>,
     ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
         let message = request.get_ref();
-        let mut client = self.client_version(&request, message.api_version, &message.request_id);
+        let mut client = self.client_version(
+            &request,
+            message.api_version,
+            &message.request_id,
+            &message.agents,
+        );
         let request = request.into_inner();
         let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
-        let (fleet, mut kept_fields) = self
+        let (fleet, mut kept) = self
             .masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref(), &mut client)
             .await?;
-        let agents =
-            self.completed_agents(request.agents.clone(), client.assumed(), &mut kept_fields);
+        let agents = self.completed_agents(&fleet, request.agents.clone(), client, &mut kept);
+        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
         let options = Options {
             request_id: &request.request_id,
             validate_only: request.validate_only,

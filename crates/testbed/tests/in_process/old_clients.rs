@@ -1,12 +1,17 @@
-//! An update keeps the fields that its client cannot know, and a stated number is a limit.
+//! An update keeps the fields that its client cannot know, or is refused if the client may know
+//! them. A stated number is a limit.
 
-use fleet_proto::v1::{
-    self, Fleet, ModelRoute, Schedule, change_service_client::ChangeServiceClient,
-    cluster_service_client::ClusterServiceClient, model_route::Api,
-    schedule_service_client::ScheduleServiceClient,
+use fleet_proto::{
+    error::reason,
+    v1::{
+        self, Fleet, ModelRoute, Schedule, change_service_client::ChangeServiceClient,
+        cluster_service_client::ClusterServiceClient, model_route::Api,
+        schedule_service_client::ScheduleServiceClient,
+    },
 };
 use fleet_testbed::{Testbed, agent_request, run, task_request};
 use prost_types::FieldMask;
+use tonic::{IntoRequest, Request, Response, Status};
 
 /// Returns a fleet as a client of release 0.3.0 sees it.
 fn early_fleet() -> Fleet {
@@ -46,7 +51,10 @@ fn a_kept_key_goes_to_no_new_address() {
             let mut fleet = early_fleet();
             fleet.models.get_mut("main").unwrap().url = url.into();
             let answer = ChangeServiceClient::new(bed.admin())
-                .update_fleet(update(fleet, &["models"]))
+                .update_fleet(v1::UpdateFleetRequest {
+                    api_version: 9,
+                    ..update(fleet, &["models"])
+                })
                 .await
                 .unwrap()
                 .into_inner();
@@ -56,14 +64,36 @@ fn a_kept_key_goes_to_no_new_address() {
     });
 }
 
+/// Returns a request as the command lines up to 0.4.0 send it.
+fn typed(request: v1::UpdateFleetRequest) -> Request<v1::UpdateFleetRequest> {
+    let request_id = fleet_client::request_id();
+    let mut request = Request::new(v1::UpdateFleetRequest { request_id, ..request });
+    request.metadata_mut().insert("user-agent", "tonic/0.14.9".parse().unwrap());
+    request
+}
+
+/// Returns the result of a call; none if the server has found the request ambiguous.
+fn unless_ambiguous<T>(answer: Result<Response<T>, Status>) -> Option<T> {
+    let refusal = |it: &Status| assert_eq!(reason(it).unwrap(), "UPDATE_AMBIGUOUS", "{it}");
+    answer.inspect_err(refusal).ok().map(Response::into_inner)
+}
+
 /// Sets a budget and a list of models, and returns whether each survives the request.
-async fn survivors(bed: &Testbed, budget: u64, request: v1::UpdateFleetRequest) -> [bool; 2] {
+async fn survivors(
+    bed: &Testbed,
+    budget: u64,
+    request: impl IntoRequest<v1::UpdateFleetRequest>,
+) -> Option<[bool; 2]> {
     let mut fleet = Fleet { tokens_per_month: budget, ..early_fleet() };
     fleet.models.get_mut("main").unwrap().allowed_models = vec!["small".into()];
     let mut changes = ChangeServiceClient::new(bed.admin());
     changes.update_fleet(update(fleet, &[])).await.unwrap();
-    let fleet = changes.update_fleet(request).await.unwrap().into_inner().fleet.unwrap();
-    [fleet.tokens_per_month == budget, !fleet.models["main"].allowed_models.is_empty()]
+    let fleet = unless_ambiguous(changes.update_fleet(request).await)?.fleet.unwrap();
+    Some([fleet.tokens_per_month == budget, !fleet.models["main"].allowed_models.is_empty()])
+}
+
+async fn choose_caution(bed: &Testbed) {
+    choose(bed, v1::Compatibility { cautious_updates: Some(true), ..Default::default() }).await;
 }
 
 #[test]
@@ -73,31 +103,28 @@ fn a_client_clears_only_the_fields_of_a_fleet_that_it_knows() {
         bed.create_fleet("f").await;
         let early = |paths: &[&str]| update(early_fleet(), paths);
         let stating = |api_version| v1::UpdateFleetRequest { api_version, ..early(&[]) };
-        let typed = |paths: &[&str]| v1::UpdateFleetRequest {
-            request_id: fleet_client::request_id(),
-            ..early(paths)
-        };
         for (request, expected) in [
-            (early(&[]), [true, true]),
-            (early(&["*"]), [true, true]),
-            (early(&["models"]), [true, true]),
-            (early(&["models.main"]), [true, true]),
-            (stating(9), [true, true]),
-            (typed(&[]), [true, true]),
-            (typed(&["models"]), [true, true]),
-            (early(&["tokens_per_month"]), [false, true]),
-            (early(&["models", "prices"]), [true, false]),
-            (update(Fleet { calls_per_minute: 1, ..early_fleet() }, &[]), [false, false]),
-            (stating(10), [false, false]),
-            (stating(u32::MAX), [false, false]),
+            (early(&[]), None),
+            (early(&["*"]), None),
+            (early(&["models"]), None),
+            (early(&["models.main"]), None),
+            (early(&["labels"]), Some([true, true])),
+            (stating(9), Some([true, true])),
+            (early(&["tokens_per_month"]), Some([false, true])),
+            (early(&["models", "prices"]), Some([true, false])),
+            (update(Fleet { calls_per_minute: 1, ..early_fleet() }, &[]), Some([false, false])),
+            (stating(10), Some([false, false])),
+            (stating(u32::MAX), Some([false, false])),
         ] {
             assert_eq!(survivors(bed, 50, request.clone()).await, expected, "{request:?}");
         }
+        assert_eq!(survivors(bed, 50, typed(early(&[]))).await, None);
+        assert_eq!(survivors(bed, 50, typed(early(&["models"]))).await, Some([true, true]));
         // Without a budget to send back, the command lines of both releases look alike.
-        assert_eq!(survivors(bed, 0, typed(&["models"])).await, [true, false]);
-        let cautious = v1::Compatibility { cautious_updates: Some(true), ..Default::default() };
-        choose(bed, cautious).await;
-        assert_eq!(survivors(bed, 0, typed(&["models"])).await, [true, true]);
+        assert_eq!(survivors(bed, 0, typed(early(&["models"]))).await, Some([true, false]));
+        choose_caution(bed).await;
+        assert_eq!(survivors(bed, 0, typed(early(&["models"]))).await, Some([true, true]));
+        assert_eq!(survivors(bed, 50, early(&[])).await, Some([true, true]));
     });
 }
 
@@ -111,19 +138,25 @@ fn agents_and_schedules_keep_later_fields() {
         let spec = agent_request("f/a", |spec| spec.priority = 1).agent.unwrap().spec;
         let agent = v1::Agent { name: "fleets/f/agents/a".into(), spec, ..Default::default() };
         let mut changes = ChangeServiceClient::new(bed.admin());
-        let one = v1::UpdateAgentRequest { agent: Some(agent.clone()), ..Default::default() };
-        Box::pin(changes.update_agent(one)).await.unwrap();
-        for (api_version, budget) in [(0, 50), (10, 0)] {
+        for (api_version, budget) in [(0, None), (9, Some(50)), (10, Some(0))] {
             let all = v1::UpdateFleetAndAgentsRequest {
                 fleet: Some(early_fleet()),
                 agents: vec![agent.clone()],
                 api_version,
                 ..Default::default()
             };
-            changes.update_fleet_and_agents(all).await.unwrap();
-            assert_eq!(bed.get_agent("f/a").await.spec.unwrap().tokens_per_month, budget);
+            let answer = unless_ambiguous(changes.update_fleet_and_agents(all).await);
+            let stored = bed.get_agent("f/a").await.spec.unwrap().tokens_per_month;
+            assert_eq!(answer.map(|_| stored), budget);
         }
-        for (attempts_max, api_version, expected) in [(1, 0, 1), (0, 0, 1), (0, 10, 3)] {
+        for (attempts_max, api_version, expected) in [
+            (0, 0, Some(3)),
+            (0, 0, Some(3)),
+            (1, 0, Some(1)),
+            (0, 0, None),
+            (0, 9, Some(1)),
+            (0, 10, Some(3)),
+        ] {
             let schedule = Some(Schedule {
                 name: "fleets/f/schedules/s".into(),
                 recipient: "a".into(),
@@ -133,9 +166,50 @@ fn agents_and_schedules_keep_later_fields() {
                 ..Default::default()
             });
             let set = v1::SetScheduleRequest { schedule, api_version, ..Default::default() };
-            let answer = ScheduleServiceClient::new(bed.admin()).set_schedule(set).await.unwrap();
-            assert_eq!(answer.into_inner().attempts_max, expected);
+            let answer = ScheduleServiceClient::new(bed.admin()).set_schedule(set).await;
+            assert_eq!(unless_ambiguous(answer).map(|it| it.attempts_max), expected);
         }
+    });
+}
+
+#[test]
+fn a_removal_from_an_agent_that_was_read_takes_effect_or_is_refused() {
+    run(async |bed| {
+        let allowed_hosts = Some(v1::HostList { hosts: vec!["a.test".into()] });
+        bed.create_fleet_with("f", Fleet { allowed_hosts, ..Fleet::default() }).await;
+        let setup = Some(v1::Setup { command: "true".into(), ..Default::default() });
+        bed.agents().create_agent(agent_request("f/a", |it| it.setup = setup)).await.unwrap();
+        // Returns whether the setup survives. The hosts are the fleet's, so they are in no doubt.
+        let remove = async |has_condition: bool, api_version: u32| {
+            let mut agent = bed.get_agent("f/a").await;
+            let spec = agent.spec.as_mut().unwrap();
+            (spec.setup, spec.allowed_hosts, spec.network) = (None, None, 0);
+            agent.condition.take_if(|_| !has_condition);
+            agent.etag.clear();
+            let agent = Some(agent);
+            let request = v1::UpdateAgentRequest { agent, api_version, ..Default::default() };
+            let mut changes = ChangeServiceClient::new(bed.admin());
+            let answer = unless_ambiguous(Box::pin(changes.update_agent(request)).await)?;
+            Some(answer.agent.unwrap().spec.unwrap().setup.is_some())
+        };
+        assert_eq!(remove(true, 0).await, None);
+        // A client that drops the condition cannot know the setup either.
+        assert_eq!(remove(false, 0).await, Some(true));
+        choose_caution(bed).await;
+        assert_eq!(remove(true, 0).await, None);
+        assert_eq!(remove(true, 11).await, Some(false));
+        assert_eq!(remove(true, 0).await, Some(false));
+    });
+}
+
+#[test]
+fn a_removed_message_takes_its_later_fields_along() {
+    run(async |bed| {
+        let bounds = Some(v1::FleetBounds { agents: 5, shares: 2, ..Default::default() });
+        bed.create_fleet_with("f", Fleet { bounds, ..Fleet::default() }).await;
+        let request = update(Fleet { name: "fleets/f".into(), ..Fleet::default() }, &["bounds"]);
+        let answer = ChangeServiceClient::new(bed.admin()).update_fleet(request).await;
+        assert_eq!(answer.unwrap().into_inner().fleet.unwrap().bounds, None);
     });
 }
 
