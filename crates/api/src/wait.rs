@@ -10,8 +10,9 @@ use fleet_client::wait::{
     Source, Verdict, Visit, Wait, Waiting, into_result, proves_bots, shorten,
 };
 use fleet_control::{auth::caller::Caller, network::waits::WAITED_HEADER, proposer::not_leader};
-use fleet_core::{Rejection, State, model::GrantRole};
+use fleet_core::{Rejection, State, model::GrantRole, scheduler::condition::Reason};
 use fleet_proto::{
+    convert,
     error::{from_rejection, invalid_field, status},
     resource,
     v1::{
@@ -41,6 +42,8 @@ struct Leader {
     proves_bots_since: Option<Instant>,
     /// Role of the caller that waits.
     role: GrantRole,
+    /// True for the wait of an apply, which fails for any agent that does not serve.
+    must_serve: bool,
 }
 
 impl Leader {
@@ -51,6 +54,17 @@ impl Leader {
             trials.try_bot(state, agent, self.proves_bots_since);
         }
         let mut shown = self.api.show_agent(state, agent);
+        if self.must_serve
+            && state.compatibility().trials_ignore_chats
+            && let Some(told) = &mut shown.condition
+            && told.reason() == v1::agent_condition::Reason::MessagesFailing
+        {
+            // The failures may be the fault of callers. They must not hide another obstacle.
+            let mut condition = self.api.condition(state, agent);
+            condition.findings.retain(|it| it.reason != Reason::MessagesFailing);
+            let model_trial = told.model_trial.take();
+            *told = v1::AgentCondition { model_trial, ..convert::condition::condition(&condition) };
+        }
         if shown.state() == v1::agent::State::Ready
             && let Some(trial) = shown.condition.as_mut().and_then(|it| it.model_trial.as_mut())
             && trial.state() == v1::model_trial::State::Answered
@@ -188,6 +202,7 @@ impl Service {
             api: self.api.clone(),
             proves_bots_since: proves.then(Instant::now),
             role: caller.role(),
+            must_serve: matches!(&wait, Wait::Agents(request) if request.must_serve),
         };
         let waiting = Waiting::begin(leader, wait).await?;
         Ok(Box::new(Open { api: self.api.clone(), waiting, _slot: slot }))

@@ -55,7 +55,7 @@ pub struct Settings {
     /// A request that a provider refuses as invalid goes to no fallback
     #[arg(long, value_name = "BOOL")]
     refusals_skip_fallbacks: Option<bool>,
-    /// Failed chats neither hold a change up nor put it back
+    /// Failed chats neither hold a change up nor put it back, and fail no apply
     #[arg(long, value_name = "BOOL")]
     trials_ignore_chats: Option<bool>,
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use fleet_proto::v1::{self, GrantRole, agent_condition::Reason};
+use fleet_proto::{
+    error::reason,
+    v1::{self, GrantRole, agent_condition::Reason},
+};
 use fleet_testbed::{Outcome, Testbed, http::Client, run, skip_calendar};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -27,7 +30,8 @@ async fn create(bed: &mut Testbed, version: u32) -> Client {
     program(bed, "app", GrantRole::Caller, "f").await
 }
 
-/// Returns the reason why an apply fails while a guest writes every `pause_s` seconds.
+/// Returns the reason why an apply fails while a guest writes every `pause_s` seconds; empty if
+/// the apply succeeds.
 async fn refusal_under_chats(bed: &Testbed, app: &Client, version: u32, pause_s: u64) -> String {
     let chats = async {
         for number in 0..100 {
@@ -37,7 +41,7 @@ async fn refusal_under_chats(bed: &Testbed, app: &Client, version: u32, pause_s:
     };
     let later = async {
         sleep(Duration::from_secs(1)).await;
-        refusal(bed, file("a", version)).await
+        apply(bed, file("a", version)).await.err().as_ref().and_then(reason).unwrap_or_default()
     };
     tokio::select! {
         reason = later => reason,
@@ -58,7 +62,10 @@ fn new_failures_put_a_change_back_soon() {
         }
         choose(bed, v1::Compatibility { trials_ignore_chats: Some(true), ..Default::default() })
             .await;
-        assert_eq!(refusal_under_chats(bed, &app, 6, 2).await, "AGENT_FAILED");
+        assert_eq!(refusal_under_chats(bed, &app, 6, 2).await, "");
+        // The failed chats fail no later apply either.
+        wait_for(bed, "f/a", Reason::MessagesFailing).await;
+        apply(bed, file("a", 6)).await.unwrap();
     });
 }
 
