@@ -86,3 +86,15 @@ fn old_failures_stop_no_change_and_end_only_by_a_success() {
         apply(bed, file("a", 4)).await.unwrap();
     });
 }
+
+#[test]
+fn one_bad_chat_stops_no_change_of_an_agent_without_earlier_chats() {
+    run(async |bed| {
+        let app = create(bed, 1).await;
+        let bad_chat = async {
+            sleep(Duration::from_secs(5)).await;
+            chat(&app, "f/a", "bad", json!({})).await.json(502);
+        };
+        tokio::join!(apply(bed, file("a", 2)), bad_chat).0.unwrap();
+    });
+}

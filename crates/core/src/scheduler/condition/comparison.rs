@@ -5,7 +5,8 @@
 //!
 //! # Choice
 //! As after a move, a failure counts against the change if the agent served before. So failures in
-//! a row are new unless the previous version failed often enough to explain them.
+//! a row are new unless the previous version failed often enough to explain them. An agent that has
+//! had no chats offers no comparison.
 //!
 //! # Guarantees
 //! - Only a reply or another version ends a new failure.
@@ -38,13 +39,16 @@ pub struct Comparison {
     after: Record,
     /// True if the previous version kept failing at its end.
     was_failing: bool,
+    /// True if any version before the present one has replied.
+    has_served: bool,
 }
 
 impl Comparison {
     /// Returns the comparison for the next version. `is_failing` is the present one's finding.
     #[must_use]
     pub fn next(self, is_failing: bool) -> Self {
-        Self { before: self.after, after: Record::default(), was_failing: is_failing }
+        let has_served = self.has_served || self.after.answered.is_some();
+        Self { before: self.after, after: Record::default(), was_failing: is_failing, has_served }
     }
 
     /// Takes the outcome of a message whose text has the digest `text`.
@@ -63,15 +67,18 @@ impl Comparison {
     }
 
     /// Returns whether the latest failures are new with the present version; none if there are no
-    /// failures, or if the version has replied and is not failing.
+    /// failures, if the version has replied and is not failing, or if there is nothing to compare.
     pub fn are_failures_new(&self, is_failing: bool) -> Option<bool> {
-        let Self { before, after, was_failing } = *self;
+        let Self { before, after, was_failing, has_served } = *self;
         let in_a_row = after.failures.trailing_ones();
         if in_a_row == 0 || after.answered.is_some() && !is_failing {
             return None;
         }
         if after.fails_unread {
             return Some(!before.fails_unread);
+        }
+        if before.count == 0 && !has_served && !was_failing {
+            return None;
         }
         let rate = f64::from(before.failures.count_ones()) / f64::from(before.count.max(1));
         let chance: f64 = (0..in_a_row).map(|_| rate).product();
@@ -88,7 +95,9 @@ mod tests {
         // A capital is a reply, a small letter a failure, `!` an unread message, and `|` a change.
         for (history, expected) in [
             ("AB|c", Some(true)),
-            ("|c", Some(true)),
+            ("|c", None),
+            ("a||c", None),
+            ("|!", Some(true)),
             ("AB|cD", None),
             ("AB|Cd", None),
             ("a|bcdefghi", Some(false)),
