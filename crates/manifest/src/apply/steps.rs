@@ -362,12 +362,11 @@ impl Steps<'_> {
             self.await_agents(work, prunes).await?;
         }
         if work.awaits_prune() && fleet.has_stopped_by_hand && work.running().is_empty() {
-            let text = format!(
-                "--prune would leave fleet {} only agents that somebody has stopped: start them, \
-                 or state `stopped: true`",
+            self.session.note(format!(
+                "warning: --prune leaves fleet {} only agents that somebody has stopped: start \
+                 them, or state `stopped: true`",
                 fleet.name
-            );
-            return Err(Refusal::new(Code::FailedPrecondition, "AGENT_FAILED", text));
+            ));
         }
         if self.rollout.prune_each_fleet && work.awaits_prune() {
             self.confirm(work).await?;

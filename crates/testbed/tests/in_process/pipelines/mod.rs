@@ -303,7 +303,17 @@ fn a_fleet_must_still_be_in_force_and_serve_when_the_waits_end() {
             bed.stop_agent("f/b").await;
         };
         assert_eq!(tokio::join!(refusal(bed, both(3)), stop).0, "AGENT_FAILED");
-        assert_eq!(refusal(bed, both(3)).await, "AGENT_FAILED");
         assert!(!bed.get_agent("f/a").await.deleting);
+    });
+}
+
+#[test]
+fn a_prune_may_leave_only_agents_that_were_stopped_by_hand() {
+    run(async |bed| {
+        apply(bed, file("ab", 1)).await.unwrap();
+        bed.stop_agent("f/b").await;
+        let answer = apply(bed, Apply { prune: Some(1), ..file("b", 1) }).await.unwrap();
+        assert_has(&answer.notes.concat(), "only agents that somebody has stopped");
+        assert_eq!(plan(bed, file("b", 1)).await.unstated_count, 0);
     });
 }
