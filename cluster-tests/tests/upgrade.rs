@@ -10,9 +10,9 @@ use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
 /// Commit of the last release. Only slow tests may use another release.
-pub const LAST_RELEASE: &str = "2667f8a";
+pub const LAST_RELEASE: &str = "ee016ab";
 /// Version of the apply rules of the last release.
-const LAST_RULES: u32 = 11;
+const LAST_RULES: u32 = 12;
 /// Commit of the last release without allowed hosts, and without a CA for backups.
 pub const FOURTH_RELEASE: &str = "fc3ad30";
 /// Number of nodes. Three of them vote, and the last one is a worker.
@@ -129,13 +129,18 @@ fn lose_voter(cluster: &Cluster, host: u32, agents: &[String]) {
     assert_eq!(processes(cluster, &sound), before, "after the loss of n{host}");
 }
 
-#[test]
-fn a_running_cluster_is_upgraded_node_by_node() {
+/// Upgrades a cluster of the release `commit`, which must be 0.4.0 or later.
+pub fn upgrade_from(commit: &str) {
     let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
-    let mut upgrade = Upgrade::begin(hosts, LAST_RELEASE);
+    let mut upgrade = Upgrade::begin(hosts, commit);
     upgrade.lose_leaders_of_both_releases();
     upgrade.upgrade_old_nodes();
     upgrade.finish();
+}
+
+#[test]
+fn a_running_cluster_is_upgraded_node_by_node() {
+    upgrade_from(LAST_RELEASE);
 }
 
 /// Lets a host join through a voter, and checks that the host has got the state as a snapshot.

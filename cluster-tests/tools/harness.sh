@@ -2,8 +2,8 @@
 # Builds and installs what the tests need. Source common.sh first.
 
 # The release from which tests upgrade, and the earlier releases that slow tests run.
-last_release=2667f8a
-earlier_releases=(fc3ad30 a9bab24 61913fe)
+last_release=ee016ab
+earlier_releases=(2667f8a fc3ad30 a9bab24 61913fe)
 litellm_version=1.108.22
 litellm_of_tests=${CARGO_TARGET_DIR:-$root/target}/litellm-$litellm_version
 export FLEET_OPENCLAW=$openclaw_of_tests FLEET_LITELLM=$litellm_of_tests FLEET_RUNTIMES=$runtimes_of_tests
@@ -24,7 +24,7 @@ build_tests() {
 # Runs the xtask that `build_tests` has built. `cargo xtask` would compile it again, with other features.
 xtask() { CARGO_MANIFEST_DIR=$root/crates/xtask "$CARGO_TARGET_DIR/debug/xtask" "$@"; }
 
-# Installs the tools of scripts/test: install_tools [--quick]
+# Installs the tools of scripts/test --all: install_tools [--quick]
 install_tools() {
   local tool
   for tool in page-tools domain-tools api-clients; do "cluster-tests/tools/install-$tool"; done

@@ -4,12 +4,15 @@ use cluster_tests::{Cluster, binary, host_of, release, until};
 
 use crate::upgrade::{
     FOURTH_RELEASE, NODES, Upgrade, assert_nodes_work_together, install, processes, shell,
+    upgrade_from,
 };
 
 /// Commit of the last release without grants, routes and checks of ports.
 const SECOND_RELEASE: &str = "61913fe";
 /// Commit of the last release without files in messages, and without separated fleets.
 const THIRD_RELEASE: &str = "a9bab24";
+/// Commit of the last release without digests of HOMEs, and without claims of fleets.
+const FIFTH_RELEASE: &str = "2667f8a";
 
 /// Checks that no old node drops the files of a message, while only n1 is new.
 fn assert_old_nodes_refuse_files(cluster: &Cluster, agents: &[String]) {
@@ -55,11 +58,12 @@ fn a_cluster_of_the_third_release_is_upgraded_node_by_node() {
 
 #[test]
 fn a_cluster_of_the_fourth_release_is_upgraded_node_by_node() {
-    let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
-    let mut upgrade = Upgrade::begin(hosts, FOURTH_RELEASE);
-    upgrade.lose_leaders_of_both_releases();
-    upgrade.upgrade_old_nodes();
-    upgrade.finish();
+    upgrade_from(FOURTH_RELEASE);
+}
+
+#[test]
+fn a_cluster_of_the_fifth_release_is_upgraded_node_by_node() {
+    upgrade_from(FIFTH_RELEASE);
 }
 
 #[test]
