@@ -294,15 +294,14 @@ impl Gate {
         from: IpAddr,
     ) -> Result<Caller, Status> {
         let find = if takes_invitation { grants::check_with_invitations } else { grants::check };
-        let check = || find(raft, &token.name, &grants::hash(token)).map(Caller::Grant);
-        match (check(), &self.leader) {
-            (Err(_), Some(leader)) => {
-                let _slot = self.take_slot(from)?;
-                Box::pin(leader.catch_up()).await?;
-                check()
-            }
-            (checked, _) => checked,
+        let leader = self.leader.as_ref().ok_or_else(|| not_leader(None))?;
+        let check = || find(raft, leader, &token.name, &grants::hash(token)).map(Caller::Grant);
+        if let Ok(caller) = check() {
+            return Ok(caller);
         }
+        let _slot = self.take_slot(from)?;
+        Box::pin(leader.catch_up()).await?;
+        check()
     }
 
     /// Returns the node to which a call goes next; none if this node answers.

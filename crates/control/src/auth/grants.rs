@@ -13,9 +13,12 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::{Code, Status};
 
-/// Time without word from a leader after which a voter refuses grants, because the voter may have
-/// missed a revocation.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+use super::leader_link::{LeaderLink, PROOF_PAUSE};
+
+/// Age of the proof that its state is current, beyond which a voter refuses grants, because it may
+/// have missed a revocation. Grants work for 60 s without a leader, and the last proof may be one
+/// pause older than that.
+const PROOF_AGE_MAX: Duration = Duration::from_secs(60).saturating_add(PROOF_PAUSE);
 
 /// The way back in that every refusal of a credential names.
 pub(super) const WAY_BACK: &str = "ask an admin for a new grant; root on a voter can make one with \
@@ -49,8 +52,13 @@ pub(super) fn hash(token: &GrantToken) -> [u8; 32] {
 }
 
 /// Returns the grant with a name and the hash of a secret, as far as this voter knows.
-pub(super) fn check(raft: &Node, name: &GrantName, hash: &[u8; 32]) -> Result<Box<Grant>, Status> {
-    let grant = check_with_invitations(raft, name, hash)?;
+pub(super) fn check(
+    raft: &Node,
+    leader: &LeaderLink,
+    name: &GrantName,
+    hash: &[u8; 32],
+) -> Result<Box<Grant>, Status> {
+    let grant = check_with_invitations(raft, leader, name, hash)?;
     let subject = [("subject", name.as_str())];
     if grant.invited_until().is_some() {
         let why = "this is an invitation: open its link, or call AcceptInvitation to get the token";
@@ -67,12 +75,13 @@ pub(super) fn check(raft: &Node, name: &GrantName, hash: &[u8; 32]) -> Result<Bo
 /// caller whose answer was lost can repeat its request.
 pub(super) fn check_with_invitations(
     raft: &Node,
+    leader: &LeaderLink,
     name: &GrantName,
     hash: &[u8; 32],
 ) -> Result<Box<Grant>, Status> {
-    if raft.since_leader() > SILENCE_MAX {
-        let why = "this node has heard from no leader for a minute, so it accepts no grants; root on \
-                   a voter needs no grant";
+    if !leader.was_current_within(PROOF_AGE_MAX) {
+        let why = "no leader has confirmed the state of this node for a minute, so it accepts no \
+                   grants; root on a voter needs no grant";
         return Err(status(Code::Unavailable, "NO_LEADER", why, &[]));
     }
     let subject = [("subject", name.as_str())];

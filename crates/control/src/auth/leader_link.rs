@@ -14,7 +14,8 @@ use fleet_proto::host::{
     leader_service_client::LeaderServiceClient, leader_service_server::LeaderService,
 };
 use fleet_raft::Node;
-use tokio::time::Instant;
+use fleet_runtime::clock;
+use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Request, Response, Status};
 
 use super::rights::{REPEATED, VISITING};
@@ -28,6 +29,10 @@ use crate::{
 
 /// Longest time to wait for the leader.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Pause between two proofs that a voter's state is current. A proof costs the leader one call and
+/// at most one round of heartbeats.
+pub(super) const PROOF_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time for which further connections of a caller to an agent share one entry of the audit. A
 /// browser opens dozens of connections for one page.
@@ -46,16 +51,19 @@ pub struct LeaderLink {
     voter: Option<(Node, Proposer)>,
     /// Times until which recent entries also stand for further calls.
     shared: Mutex<BTreeMap<SharedEntry, Instant>>,
+    /// This voter has applied every command that was committed before this time, by
+    /// [`clock::boot_ms`]. No disk has the time, because a restart may lose applied entries.
+    current_at_ms: Mutex<Option<u64>>,
 }
 
-async fn patiently(call: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
+async fn patiently<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(PATIENCE, call).await.unwrap_or_else(|_| Err(not_leader(None)))
 }
 
 impl LeaderLink {
     /// Creates the link of a node; `voter` is none on a worker.
     pub fn new(forwarder: Arc<Forwarder>, voter: Option<(Node, Proposer)>) -> Self {
-        Self { forwarder, voter, shared: Mutex::default() }
+        Self { forwarder, voter, shared: Mutex::default(), current_at_ms: Mutex::default() }
     }
 
     fn voter(&self) -> Result<&(Node, Proposer), Status> {
@@ -69,20 +77,50 @@ impl LeaderLink {
         Ok(*raft.applied_index().borrow())
     }
 
+    /// Asks the leader for a revision that includes every committed command.
+    async fn leader_revision(&self) -> Result<u64, Status> {
+        let Some(leader) = self.forwarder.next(Answerer::Leader)? else {
+            return self.own_revision().await;
+        };
+        let answer =
+            LeaderServiceClient::new(leader.channel).get_revision(GetRevisionRequest {}).await;
+        Ok(answer.map_err(|_| not_leader(None))?.into_inner().revision)
+    }
+
+    /// Proves that this voter's state is current. A call of a leader is no such proof, because
+    /// that leader may have lost its majority, and this voter may fail to apply the entries.
+    async fn prove(&self) -> Result<(), Status> {
+        let asked_ms: u64 = clock::boot_ms();
+        let revision: u64 = patiently(self.leader_revision()).await?;
+        // This wait has no limit, so that a voter that always lags a little still gets its proofs.
+        let mut applied = self.voter()?.0.applied_index();
+        applied.wait_for(|applied| *applied >= revision).await.map_err(|_| not_leader(None))?;
+        let mut current_at_ms = self.current_at_ms.lock().expect("no holder panics");
+        *current_at_ms = (*current_at_ms).max(Some(asked_ms));
+        Ok(())
+    }
+
     /// Returns once this voter has applied every command that was committed before the call.
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
-        let caught_up = async {
-            let Some(leader) = self.forwarder.next(Answerer::Leader)? else {
-                return self.own_revision().await.map(drop);
-            };
-            let answer =
-                LeaderServiceClient::new(leader.channel).get_revision(GetRevisionRequest {}).await;
-            let revision = answer.map_err(|_| not_leader(None))?.into_inner().revision;
-            let mut applied = self.voter()?.0.applied_index();
-            let reached = applied.wait_for(|applied| *applied >= revision).await;
-            reached.map(drop).map_err(|_| not_leader(None))
-        };
-        patiently(caught_up).await
+        patiently(self.prove()).await
+    }
+
+    /// Renews the proof that this voter's state is current, so that grants outlast the loss of the
+    /// leader. Never returns.
+    pub async fn stay_current(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(PROOF_PAUSE);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            // Every election causes failures. The refusal of a grant reports a lasting one.
+            let _ = self.prove().await;
+        }
+    }
+
+    /// Returns whether this voter has applied every command that was committed `age` ago.
+    pub(super) fn was_current_within(&self, age: Duration) -> bool {
+        let at_ms: Option<u64> = *self.current_at_ms.lock().expect("no holder panics");
+        at_ms.is_some_and(|at| Duration::from_millis(clock::boot_ms().saturating_sub(at)) <= age)
     }
 
     /// Adds an entry to the audit.

@@ -7,7 +7,7 @@
 //! - `rights.rs` is the table of what each role may call.
 //! - `serving.rs` answers such a caller: it checks the fleets, writes the audit and hides values.
 //! - `messages.rs` reads and changes the messages of a call, and `revocable.rs` ends its streams.
-//! - `leader_link.rs` asks the leader on behalf of the gate.
+//! - `leader_link.rs` asks the leader on behalf of the gate, and proves that the state is current.
 //! - `membership.rs` gives a worker the facts that a voter reads from its state.
 //! - `pki.rs` issues certificates, and `secrets.rs` derives tokens. `recovery_code.rs` encrypts the
 //!   keys in backups. `sealing.rs` encrypts values with the keys of `keyring.rs`.

@@ -156,9 +156,9 @@ impl Gate {
     async fn revoked(self, caller: Caller) -> Status {
         loop {
             tokio::time::sleep(RECHECK).await;
-            let refusal = match (&caller, &self.raft) {
-                (Caller::Grant(it), Some(raft)) => {
-                    grants::check(raft, &it.name, &it.secret_sha256).err()
+            let refusal = match (&caller, self.raft.as_ref().zip(self.leader.as_ref())) {
+                (Caller::Grant(it), Some((raft, leader))) => {
+                    grants::check(raft, leader, &it.name, &it.secret_sha256).err()
                 }
                 (Caller::Certificate, _) => self.have_certificates_ended().then(certificates_ended),
                 (Caller::Root(_) | Caller::Agent(_), _) | (Caller::Grant(_), None) => None,

@@ -264,6 +264,8 @@ impl Daemon {
         if let Some(voter) = voter {
             fleet_api::add_services(&mut api, &voter.api);
             api.add_service(LeaderServiceServer::from_arc(leader.clone()));
+            let proving = leader.clone().stay_current();
+            fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(proving));
         }
         let listener = bind("API", self.address(&self.me.address.api)?).await?;
         let gate = Gate::for_api(self.me.cluster.clone(), forwarder, leader);

@@ -10,7 +10,10 @@ use std::{
 
 use fleet_client::Identity;
 use fleet_control::data_dir::{DataDir, NodeFile};
-use fleet_proto::v1::{Fleet, Member, ModelRoute, Role, model_route::Api};
+use fleet_proto::v1::{
+    Fleet, Member, ModelRoute, PlacementPolicy, Role, SetPlacementPolicyRequest,
+    cluster_service_client::ClusterServiceClient, model_route::Api,
+};
 use fleet_runtime::clock;
 use fleet_server::Embedded;
 use fleet_types::NodeId;
@@ -23,7 +26,7 @@ use super::{
     stage::Stage,
 };
 use crate::{
-    cluster::{HAS_PANICKED, run},
+    cluster::{HAS_PANICKED, Testbed, run},
     host::ScriptedHost,
     http::Client,
     node::settings,
@@ -95,12 +98,28 @@ async fn boot(stage: Arc<Stage>, me: NodeFile, data: DataDir, listener: Client) 
     stage.switch_off(node, true);
 }
 
+async fn allow_voters(bed: &Testbed, count: usize) {
+    let policy = PlacementPolicy {
+        memory_percent: 100,
+        cpu_percent: 100,
+        moves_at_once: 2,
+        voters: u32::try_from(count).expect("a few voters"),
+        ..PlacementPolicy::default()
+    };
+    let request =
+        SetPlacementPolicyRequest { placement_policy: Some(policy), ..Default::default() };
+    ClusterServiceClient::new(bed.admin()).set_placement_policy(request).await.expect("a policy");
+}
+
 impl Founding {
-    pub(super) fn new(count: usize) -> Self {
+    pub(super) fn new(count: usize, voters: usize) -> Self {
         let mut founding = None;
         run(async |bed| {
+            if voters != VOTERS {
+                allow_voters(bed, voters).await;
+            }
             for position in 1..count {
-                bed.join(if position < VOTERS { Role::Voter } else { Role::Worker }).await;
+                bed.join(if position < voters { Role::Voter } else { Role::Worker }).await;
             }
             for name in FLEETS {
                 let url = format!("https://{name}.invalid");
@@ -117,7 +136,7 @@ impl Founding {
                 nodes.push(node.data.load().expect("a node"));
                 ports.push(node.ports);
             }
-            let members: Vec<Member> = nodes[..VOTERS].iter().map(member).collect();
+            let members: Vec<Member> = nodes[..voters].iter().map(member).collect();
             nodes.iter_mut().for_each(|node| node.members.clone_from(&members));
             founding = Some(Self { folder, nodes, operator: bed.operator.clone(), ports });
         });

@@ -5,15 +5,23 @@
 //! Then the faults stay, and `judge.rs` looks only at what became of the agents.
 //!
 //! A seed fixes the plot. It does not fix the elections, so a failure may need several runs.
+//!
+//! `scene.rs` plays a plot that a test has written.
 
 mod judge;
 mod machines;
 mod plot;
+mod scene;
 mod stage;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use self::{machines::Founding, plot::Plot, stage::Stage};
+pub use self::scene::Scene;
+use self::{
+    machines::Founding,
+    plot::{Plot, VOTERS},
+    stage::Stage,
+};
 
 /// Plays worlds, and founds each size of cluster only once.
 #[derive(Default)]
@@ -29,7 +37,7 @@ impl Search {
     pub fn play(&mut self, seed: u64) -> Result<(), String> {
         let plot = Plot::from_seed(seed);
         let nodes = plot.nodes;
-        let founding = self.foundings.entry(nodes).or_insert_with(|| Founding::new(nodes));
+        let founding = self.foundings.entry(nodes).or_insert_with(|| Founding::new(nodes, VOTERS));
         let stage = Arc::new(Stage::new(founding.nodes.clone(), founding.operator.clone()));
         let played = stage.clone();
         let verdict = founding.run(&stage, async move {

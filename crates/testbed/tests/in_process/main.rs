@@ -47,6 +47,7 @@ mod routes;
 mod schedules;
 mod sealing_key;
 mod signs;
+mod stale_voters;
 mod start_times;
 mod stored_webhooks;
 mod task_files;

@@ -1,0 +1,100 @@
+//! Lets a test write the plot of a world, for faults that only the network in memory can cause.
+
+use std::{sync::Arc, time::Duration};
+
+use fleet_client::{GrantToken, Identity, Link, connect_any_member, with_token};
+use fleet_control::data_dir::NodeFile;
+use fleet_proto::v1::{GetClusterStatusRequest, cluster_service_client::ClusterServiceClient};
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+
+use super::{
+    machines::Founding,
+    plot::{PORTS, Port},
+    stage::{Stage, address},
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A world as its operator sees it. The nodes are `n1`, `n2` and so on, and the voters come first.
+pub struct Scene {
+    stage: Arc<Stage>,
+    operator: Identity,
+}
+
+impl Scene {
+    /// Boots a cluster, and runs `test` on the operator's machine, which reaches all nodes.
+    pub fn play<F>(voters: usize, workers: usize, test: impl FnOnce(Self) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let founding = Founding::new(voters + workers, voters);
+        let stage = Arc::new(Stage::new(founding.nodes.clone(), founding.operator.clone()));
+        let playing = test(Self { stage: stage.clone(), operator: founding.operator.clone() });
+        let played = founding.run(&stage, async move {
+            playing.await;
+            Ok(())
+        });
+        played.expect("the scene ends well");
+    }
+
+    fn node(&self, number: usize) -> &NodeFile {
+        &self.stage.nodes[number - 1]
+    }
+
+    /// Connects to the API of a node with the operator's certificate.
+    pub fn admin(&self, number: usize) -> Channel {
+        connect_any_member(&self.operator, &self.node(number).address.api).expect("an address")
+    }
+
+    /// Connects to the API of a node with the token of a grant.
+    pub fn with_token(&self, number: usize, token: &str) -> Link {
+        let token: GrantToken = token.parse().expect("a token");
+        let nobody = Identity { key_pem: String::new(), ..self.operator.clone() };
+        let channel = connect_any_member(&nobody, &self.node(number).address.api);
+        with_token(channel.expect("an address"), Some(&token))
+    }
+
+    /// Waits until the node `n{asked}` reaches a leader, and returns the leader's number.
+    pub async fn leader(&self, asked: usize) -> usize {
+        for _ in 0..30 {
+            let mut cluster = ClusterServiceClient::new(self.admin(asked));
+            let asking = cluster.get_cluster_status(GetClusterStatusRequest::default());
+            if let Ok(Ok(answer)) = timeout(SECOND, asking).await {
+                let leader: String = answer.into_inner().status.expect("a status").leader;
+                let mut names = self.stage.nodes.iter().map(|it| format!("nodes/{}", it.node));
+                return names.position(|name| name == leader).expect("a node") + 1;
+            }
+            sleep(SECOND).await;
+        }
+        panic!("n{asked} reaches no leader");
+    }
+
+    fn block(&self, from: usize, to: usize, port: Port) {
+        self.stage.world.switch.block(self.node(from).node, address(self.node(to), port));
+    }
+
+    /// Drops all packets between these nodes and the others.
+    pub fn cut_off(&self, numbers: &[usize]) {
+        for other in (1..=self.stage.nodes.len()).filter(|it| !numbers.contains(it)) {
+            for (number, port) in numbers.iter().flat_map(|it| PORTS.iter().map(move |p| (it, p))) {
+                self.block(*number, other, *port);
+                self.block(other, *number, *port);
+            }
+        }
+    }
+
+    /// Lets no entry of the log reach a voter. The voter's own calls still work.
+    pub fn stall_log(&self, number: usize) {
+        (1..=self.stage.nodes.len()).for_each(|other| self.block(other, number, Port::Peer));
+    }
+
+    /// Cuts the power of a node for a second, and gives its daemon a second to start.
+    pub async fn restart(&self, number: usize) {
+        let node = self.node(number).node;
+        self.stage.switch_off(node, false);
+        sleep(SECOND).await;
+        self.stage.world.switch.set_power(node, true);
+        sleep(SECOND).await;
+    }
+}
