@@ -157,12 +157,13 @@ fn a_setup_holds_no_start_slot_and_no_failure_shows_a_secret() {
     assert_failures_hide_secrets(&cluster);
 }
 
-/// Lets a setup, a program, a chat and a task fail with a secret in their last line.
+/// Lets a setup, a program, a chat and a task fail with a secret's password in their last line.
 fn assert_failures_hide_secrets(cluster: &Cluster) {
     // The host quotes a crashed program only after the launcher's exit code.
-    const FAIL: &str = "echo denied $T >&2; exit 125";
+    const FAIL: &str = "P=${T%@*}; echo denied ${P##*:} >&2; exit 125";
     cluster.ok(&["fleet", "create", "s", "--secret=t"]);
-    assert_said(&cluster.cli_with(&["secret", "set", "s/t"], "swordfish"), 0, "");
+    let url: &str = "postgres://shop:swordfish@db.example/x";
+    assert_said(&cluster.cli_with(&["secret", "set", "s/t"], url), 0, "");
     let create = |name: &str, more: &[&str]| {
         cluster.ok(&[&["agent", "create", name, "--secret-env=T=t", "--no-wait"], more].concat())
     };
@@ -172,7 +173,7 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
     create("s/crash", &["--runtime=exec", "--", "sh", "-c", FAIL]);
     create("s/chat", &["--runtime=command", "--", "sh", "-c", FAIL]);
     // The runner keeps the last 2,000 bytes, which begin inside the secret.
-    create("s/cut", &["--runtime=command", "--", "sh", "-c", "printf $T%1996s end >&2; false"]);
+    create("s/cut", &["--runtime=command", "--", "sh", "-c", "printf $T%1983s end >&2; false"]);
     await_message(cluster, "s/setup", "125: denied");
     await_message(cluster, "s/crash", "125: denied");
     cluster.wait_ready_anywhere("s/chat", 30);

@@ -348,17 +348,18 @@ impl Channels {
         let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let now = Timestamp(u64::try_from(now_ms).unwrap_or(u64::MAX));
         let quote = |text: &str| one_line(&masked(text, assignment), QUOTE_CHARS_MAX);
-        let status = |(name, (mut state, mut why)): (String, (State, String))| {
+        let status = |(name, (mut state, why)): (String, (State, String))| {
+            let mut message: String = quote(&why);
             let report = reports.iter().find(|it| it.1 == name);
             let delivery = report.map(|it| channel_delivery::read(it.2, now, quote));
             if delivery.as_ref().is_some_and(|it| it.login_refused)
                 && !matches!(state, State::Off | State::NotLinked | State::Failing)
             {
                 state = State::Failing;
-                why = "the service rejects its password or token".into();
+                message = "the service rejects its password or token".into();
             }
             let name = one_line(&name, NAME_CHARS_MAX);
-            ChannelStatus { name, state: state.into(), message: quote(&why), delivery }
+            ChannelStatus { name, state: state.into(), message, delivery }
         };
         found.into_iter().take(CHANNELS_MAX).map(status).collect()
     }

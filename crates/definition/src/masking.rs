@@ -1,12 +1,15 @@
 //! Removes secrets from an agent's words, because viewers and notifiers get these words.
 //!
-//! Arbitrary pieces of a secret do not match, because a caller whose message a program repeats
-//! could then guess the secret letter by letter. So mask a text before cutting it ([`quote`]), or
-//! cut it between words ([`shortened`]).
+//! Programs take secrets apart and cut them off, so [`Masks`] knows each field of a secret
+//! (`parts.rs`) and runs of the field's bytes. Its time is linear in the text and in the secrets
+//! (`finder.rs`). A run is too long to hide the shortest pieces, so mask a text before cutting it
+//! ([`quote`]), or cut it between words ([`shortened`]).
+
+mod finder;
+mod parts;
 
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     fs,
 };
 
@@ -16,12 +19,23 @@ use fleet_supervision::SETUP_FAILED;
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 
+use self::{
+    finder::Finder,
+    parts::{Parts, bare, is_in_word, words},
+};
 use crate::{channels::one_line, launch_plan::overlay, models::entry_key};
 
 /// Text that replaces a secret.
 const MASK: &str = "***";
-/// Length of the shortest value that counts as a secret, in bytes.
+/// Text that replaces all words of an agent whose secrets the node does not have.
+const WITHHELD: &str = "(hidden, because the node lacks the secrets to mask)";
+/// Length from which a text is masked also inside a longer word, in bytes.
 const SECRET_BYTES_MIN: usize = 6;
+/// Length of the shortest field that is masked as a word of its own, in bytes.
+const WORD_BYTES_MIN: usize = 2;
+/// Length of a block of [`Runs::Blocks`]. Eight hexadecimal digits take billions of guesses.
+const BLOCK_BYTES: usize = 8;
+const BASE64_DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 /// Length from which a word of letters and digits counts as a key, in bytes. The host does not know
 /// the keys that an agent has stored by itself.
 const KEY_BYTES_MIN: usize = 24;
@@ -43,17 +57,19 @@ fn collect<'a>(name: &str, value: &'a Value, found: &mut Vec<&'a String>) {
 }
 
 /// Reads the agent's file of secrets, because a host takes the values out of each assignment.
+/// Returns none if the agent has secrets, and the file is gone.
 fn stored_values(assignment: &Assignment) -> Option<BTreeMap<String, String>> {
-    assignment.secrets.as_ref()?;
+    if assignment.secrets.is_none() {
+        return Some(BTreeMap::new());
+    }
     serde_json::from_slice(&fs::read(secrets_file(assignment.uid)).ok()?).ok()
 }
 
 /// Returns the Base64 digits that depend only on `secret`, if a digit begins at `first_bit`.
 fn base64_from(secret: &[u8], first_bit: usize) -> String {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digit = |bit: usize| -> char {
         let pair = [secret[bit / 8], secret.get(bit / 8 + 1).copied().unwrap_or(0)];
-        DIGITS[usize::from(u16::from_be_bytes(pair) >> (10 - bit % 8)) % 64].into()
+        BASE64_DIGITS[usize::from(u16::from_be_bytes(pair) >> (10 - bit % 8)) % 64].into()
     };
     (first_bit..(secret.len() * 8).saturating_sub(5)).step_by(6).map(digit).collect()
 }
@@ -68,8 +84,13 @@ fn spellings(secret: &str) -> Vec<String> {
         if is_plain { char::from(byte).into() } else { format!("%{byte:02X}") }
     };
     let url: String = secret.bytes().map(in_url).collect();
+    let in_ascii = |unit: u16| -> String {
+        let plain: Option<u8> = u8::try_from(unit).ok().filter(u8::is_ascii);
+        plain.map_or_else(|| format!("\\u{unit:04x}"), |byte| char::from(byte).into())
+    };
     let mut all: Vec<String> = vec![secret.into(), json.into(), json.replace('/', "\\/")];
     all.extend([
+        json.encode_utf16().map(in_ascii).collect(),
         literal.replace('\'', "\\'"),
         url.replace("%2F", "/"),
         url.replace("%20", "+"),
@@ -84,33 +105,167 @@ fn spellings(secret: &str) -> Vec<String> {
 }
 
 /// Returns `secret`, its lines and its long words, because a quote may hold only one of these.
-fn parts(secret: &str) -> impl Iterator<Item = &str> {
+fn lines_and_keys(secret: &str) -> impl Iterator<Item = &str> {
     let words = secret.split(is_word_gap).filter(|word| word.len() >= KEY_BYTES_MIN);
     secret.lines().chain(words).chain([secret]).map(str::trim)
 }
 
-/// Returns `text` without the agent's known secrets. Long names and request ids stay.
-pub fn without_secrets(text: &str, assignment: &Assignment) -> String {
+/// Returns whether a text is so rare that it may be masked inside a longer word.
+fn is_distinct(text: &str) -> bool {
+    let is_mixed = || text.contains(char::is_alphanumeric) && !text.chars().all(is_in_word);
+    text.len() >= SECRET_BYTES_MIN || text.len() > WORD_BYTES_MIN && is_mixed()
+}
+
+fn packed(run: &[u8]) -> u64 {
+    run.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
+}
+
+/// The runs of a field's bytes that are masked.
+#[derive(Clone, Copy)]
+enum Runs {
+    /// Every run of [`SECRET_BYTES_MIN`] bytes.
+    All,
+    /// Only consecutive blocks, and the field's end. A caller whose message a program repeats could
+    /// otherwise extend a known run letter by letter, and see which guess is masked.
+    Blocks,
+}
+
+impl Runs {
+    fn length(self) -> usize {
+        match self {
+            Self::All => SECRET_BYTES_MIN,
+            Self::Blocks => BLOCK_BYTES,
+        }
+    }
+
+    fn of(self, field: &str) -> impl Iterator<Item = u64> {
+        let step: usize = if matches!(self, Self::All) { 1 } else { BLOCK_BYTES };
+        let all = field.as_bytes().windows(self.length());
+        all.clone().step_by(step).chain(all.rev().take(1)).map(packed)
+    }
+}
+
+/// Everything by which the secrets of one agent can be recognized.
+pub struct Masks {
+    /// Finds whole values, lines and fields, in all spellings.
+    finder: Finder,
+    /// Fields that are too short for the finder.
+    words: HashSet<String>,
+    runs: HashSet<u64>,
+    run_bytes: usize,
+    /// True if the node does not have the values of the agent's secrets.
+    is_blind: bool,
+}
+
+impl Masks {
+    /// Returns the masks for many texts that may repeat the message of a caller or a guest.
+    pub fn for_answers(assignment: &Assignment) -> Self {
+        Self::new(assignment, Runs::Blocks, usize::MAX)
+    }
+
+    fn new(assignment: &Assignment, runs: Runs, text_bytes_max: usize) -> Self {
+        let stored: Option<BTreeMap<String, String>> = stored_values(assignment);
+        let key: String = entry_key(assignment);
+        // The key begins with the names of the fleet and the agent, which are no secrets.
+        let own = [assignment.token.as_str(), key.rsplit('.').next().unwrap_or_default()];
+        let secrets = stored.iter().flat_map(BTreeMap::values).map(String::as_str).chain(own);
+        let parts: Vec<Parts> = secrets.map(Parts::of).collect();
+        let fields = || parts.iter().flat_map(|it| &it.fields).map(String::as_str);
+
+        // Settings are not taken apart, because their names also fit paths and addresses.
+        let config: Value = overlay(assignment);
+        let environment = assignment.spec.iter().flat_map(|spec| &spec.environment);
+        let mut settings: Vec<&String> = vec![&key];
+        settings.extend(environment.filter(|(name, _)| is_secret_name(name)).map(|it| it.1));
+        collect("", &config, &mut settings);
+        let mut wholes: BTreeSet<&str> =
+            settings.into_iter().flat_map(|it| lines_and_keys(it)).collect();
+        wholes.retain(|it| it.len() >= SECRET_BYTES_MIN);
+
+        wholes.extend(parts.iter().flat_map(|it| &it.values).flat_map(|it| lines_and_keys(it)));
+        wholes.extend(fields());
+        wholes.retain(|it| (WORD_BYTES_MIN..=text_bytes_max).contains(&it.len()));
+        let needles = wholes.into_iter().flat_map(spellings).filter(|it| is_distinct(it));
+        let short = fields().filter(|it| !is_distinct(it)).map(bare);
+        Self {
+            finder: Finder::new(&needles.collect::<Vec<String>>()),
+            words: short.filter(|it| it.len() >= WORD_BYTES_MIN).map(String::from).collect(),
+            runs: fields().flat_map(|field| runs.of(field)).collect(),
+            run_bytes: runs.length(),
+            is_blind: stored.is_none(),
+        }
+    }
+
+    /// Returns for each byte of `text` whether the byte must be masked.
+    fn hidden_bytes(&self, text: &str) -> Vec<bool> {
+        let mut lengths: Vec<usize> = self.finder.lengths(text.as_bytes()).collect();
+        let ends = lengths.iter_mut().skip(self.run_bytes - 1);
+        for (length, run) in ends.zip(text.as_bytes().windows(self.run_bytes)) {
+            if *length < self.run_bytes && self.runs.contains(&packed(run)) {
+                *length = self.run_bytes;
+            }
+        }
+        let mut hidden: Vec<bool> = vec![false; text.len()];
+        let mut left: usize = 0;
+        for (is_hidden, length) in hidden.iter_mut().zip(lengths).rev() {
+            left = left.saturating_sub(1).max(length);
+            *is_hidden = left > 0;
+        }
+        // The rest of a word may be the rest of a field that a program has cut off.
+        for word in words(text) {
+            if hidden[word.clone()].contains(&true) || self.words.contains(&text[word.clone()]) {
+                hidden[word].fill(true);
+            }
+        }
+        hidden
+    }
+
+    /// Returns `text` without the secrets.
+    pub fn apply(&self, text: &str) -> String {
+        if self.is_blind && !text.is_empty() {
+            return WITHHELD.into();
+        }
+        let hidden: Vec<bool> = self.hidden_bytes(text);
+        let mut shown: String = String::new();
+        let mut was_hidden: bool = false;
+        for (at, character) in text.char_indices() {
+            let is_hidden: bool = hidden[at..at + character.len_utf8()].contains(&true);
+            match (is_hidden, was_hidden) {
+                (false, _) => shown.push(character),
+                (true, false) => shown.push_str(MASK),
+                (true, true) => {}
+            }
+            was_hidden = is_hidden;
+        }
+        shown
+    }
+}
+
+fn without(runs: Runs, text: &str, assignment: &Assignment) -> String {
     if text.is_empty() {
         return String::new();
     }
-    let (config, key) = (overlay(assignment), entry_key(assignment));
-    let stored: BTreeMap<String, String> = stored_values(assignment).unwrap_or_default();
-    let mut secrets: Vec<&String> = stored.values().chain([&assignment.token, &key]).collect();
-    let environment = assignment.spec.iter().flat_map(|spec| &spec.environment);
-    secrets.extend(environment.filter(|(name, _)| is_secret_name(name)).map(|it| it.1));
-    collect("", &config, &mut secrets);
-    let mut secrets: BTreeSet<&str> = secrets.into_iter().flat_map(|it| parts(it)).collect();
-    secrets.retain(|secret| (SECRET_BYTES_MIN..=text.len()).contains(&secret.len()));
-    let mut secrets: Vec<String> = secrets.into_iter().flat_map(spellings).collect();
-    // A short secret may be a part of a longer secret.
-    secrets.sort_by_key(|secret| Reverse(secret.len()));
-    secrets.iter().fold(text.into(), |text: String, it| text.replace(it.as_str(), MASK))
+    Masks::new(assignment, runs, text.len()).apply(text)
+}
+
+/// Returns `text` without the agent's known secrets. Long names and request ids stay.
+pub fn without_secrets(text: &str, assignment: &Assignment) -> String {
+    without(Runs::All, text, assignment)
+}
+
+/// Like [`without_secrets`], for a text that may repeat the message of a caller or a guest.
+pub fn answer_without_secrets(text: &str, assignment: &Assignment) -> String {
+    without(Runs::Blocks, text, assignment)
 }
 
 /// Returns the beginning of an agent's words on one line, without the agent's known secrets.
 pub fn quote(text: &str, assignment: &Assignment) -> String {
     one_line(&without_secrets(text, assignment), QUOTE_CHARS_MAX)
+}
+
+/// Like [`quote`], for a text that may repeat the message of a caller or a guest.
+pub fn quote_answer(text: &str, assignment: &Assignment) -> String {
+    one_line(&answer_without_secrets(text, assignment), QUOTE_CHARS_MAX)
 }
 
 /// Returns the beginning of an agent's words on one line, for a text that is masked later.
@@ -156,12 +311,65 @@ mod tests {
             (r#"a\/b \"c\"?>\nsecond"#, "***"),
             (r#"'a/b "c"?>\nsecond'"#, "'***'"),
             ("?k=a%2Fb+%22c%22%3F%3E%0Asecond", "?k=***"),
-            ("c2Vjb25k OnNlY29uZA== dTpzZWNvbmQ=", "*** On***A== dTp***Q="),
+            ("c2Vjb25k OnNlY29uZA== dTpzZWNvbmQ=", "*** ***== ***="),
             (entry_key(&assignment).as_str(), "***"),
             ("a guess: secon", "a guess: secon"),
         ] {
             assert_eq!(without_secrets(text, &assignment), expected);
         }
+    }
+
+    #[test]
+    fn the_parts_that_programs_take_out_of_a_secret_are_masked() {
+        let url: &str = "postgres://app:Hunter2pass@db.example/x";
+        let json: &str = r#"{"password": "a\u00e4\"b", "pin": 4711, "url": "s://u:p%21w@h"}"#;
+        let mut wrong: Vec<String> = Vec::new();
+        for (secret, text, expected) in [
+            (url, "['--password', 'Hunter2pass'] failed", "['--password', '***'] failed"),
+            (url, "postgres: no role ‘app’ in the apps", "postgres: no role ‘***’ in the apps"),
+            (url, "Basic YXBwOkh1bnRlcjJwYXNz", "Basic ***"),
+            (url, "Hunter... or ...r2pass or unter2p", "***... or ...*** or ***"),
+            ("redis://:pw1@h/0", "bad pw1. \x1b[31mpw1 u%3Apw1", "bad ***. \x1b[31m*** u%3A***"),
+            ("amqp://u:p%40s%2Fw@h", "p@s/w or p%40s%2Fw", "*** or ***"),
+            ("host=h password=x7!K", "wrong password x7!K", "wrong password ***"),
+            (json, "password aä\"b, pin 4711, p!w", "password ***, pin ***, ***"),
+            (r#"{"auth": "Ym9iOnNlc2FtZQ=="}"#, "bob has sesame", "*** has ***"),
+            ("pässwörter", r"p\u00e4ssw\u00f6rter", "***"),
+            ("abc", "abc is not abcd", "*** is not abcd"),
+        ] {
+            let shown: String = without_secrets(text, &with_token(secret));
+            wrong.extend((shown != expected).then_some(shown));
+        }
+        assert_eq!(wrong, Vec::<String>::new());
+    }
+
+    #[test]
+    fn an_answer_hides_parts_and_confirms_no_single_letter() {
+        const KEY: &str = "Zq3mV8xLp0TfK6wRb2NcY5hJ";
+        let assignment: Assignment = with_token(&format!("https://bob:{KEY}@h"));
+        let shown = |text: &str| -> String { answer_without_secrets(text, &assignment) };
+        for part in ["bob", KEY, &KEY[..8], &KEY[16..], &KEY[1..16]] {
+            assert_eq!(shown(&format!("no {part}!")), "no ***!");
+        }
+        for known in 1..BLOCK_BYTES - 1 {
+            let guess: &str = &KEY[..=known];
+            assert_eq!(shown(guess), guess);
+        }
+        assert_eq!(shown(&KEY[1..9]), KEY[1..9]);
+        assert_eq!(shown(&KEY[..9]), shown(&format!("{}x", &KEY[..8])));
+    }
+
+    #[test]
+    fn many_nested_secrets_in_a_long_text_become_one_mask() {
+        let lines: Vec<String> = (1..150).map(|length| "a".repeat(length)).collect();
+        let text: String = "a".repeat(200_000);
+        assert_eq!(without_secrets(&text, &with_token(&lines.join("\n"))), MASK);
+    }
+
+    #[test]
+    fn nothing_is_quoted_once_the_values_of_the_secrets_are_gone() {
+        let assignment = Assignment { secrets: Some(Default::default()), ..Assignment::default() };
+        assert!(!quote("denied swordfish", &assignment).contains("swordfish"));
     }
 
     #[test]

@@ -5,17 +5,16 @@
 //! The command has the agent's user and confinement, because the agent controls the store. The
 //! daemon parses only the command's reply, and logs no part of a request or a reply.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{cell::LazyCell, collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use fleet_definition::{
-    channels::one_line,
     history::{Failure, History, Reply, Request},
-    masking::without_secrets,
+    masking::{Masks, quote_answer},
 };
 use fleet_home::HomeLabel;
 use fleet_process::{AgentProcess, BesideAgent, LaunchSpec, LeaseCheck, Output};
 use fleet_proto::{convert::api::home, error::invalid_field, host::Assignment};
-use fleet_types::{AgentId, limits::QUOTE_CHARS_MAX};
+use fleet_types::AgentId;
 use tokio::{task::spawn_blocking, time::timeout};
 use tonic::{Code, Status};
 
@@ -73,7 +72,7 @@ impl Call {
 
     fn refusal(&self, failure: Failure, words: &str) -> Status {
         let id = &self.id;
-        let words = one_line(&without_secrets(words, &self.assignment), QUOTE_CHARS_MAX);
+        let words = quote_answer(words, &self.assignment);
         match failure {
             Failure::NotFound => {
                 let why = "has no such conversation: `conversation list` shows the ids";
@@ -212,7 +211,8 @@ impl Call {
                 return Err(call.refusal(failure, &reply.message));
             }
             // A tool can show the agent's variables, which an owner may not read.
-            reply.tool_texts().for_each(|it| *it = without_secrets(it, &call.assignment));
+            let masks = LazyCell::new(|| Masks::for_answers(&call.assignment));
+            reply.tool_texts().for_each(|it| *it = masks.apply(it));
             Ok(reply)
         });
         parsed.await.map_err(|error| self.away(error))?

@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_definition::{
-    conversation::Conversation, definition::Definition, masking::quote, template::Variables,
+    conversation::Conversation, definition::Definition, masking::quote_answer, template::Variables,
 };
 use fleet_proto::{
     host::Assignment,
@@ -149,13 +149,13 @@ pub(crate) async fn run(
         let reply = timeout_at(end, ask(conversation, variables)).await.unwrap_or_else(late);
         let called = calls().remove(&id).unwrap_or_default();
         let failure = match reply.as_deref().map(str::trim) {
-            Err(why) => format!("the bot gives no answer: {}", quote(why, assignment)),
+            Err(why) => format!("the bot gives no answer: {}", quote_answer(why, assignment)),
             Ok(text) if text.is_empty() || text == bot.apology_in_force().trim() => {
                 "the bot gives no answer".into()
             }
             Ok(text) => judge(test, text, &called).join(", and "),
         };
-        let reply = quote(&reply.unwrap_or_default(), assignment);
+        let reply = quote_answer(&reply.unwrap_or_default(), assignment);
         results.push(BotTestResult {
             message: test.message.clone(),
             reply,

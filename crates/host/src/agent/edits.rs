@@ -6,7 +6,10 @@
 
 use std::time::Duration;
 
-use fleet_definition::own_settings::{Fault, Seen, Stamps};
+use fleet_definition::{
+    masking::without_secrets,
+    own_settings::{Fault, Seen, Stamps},
+};
 use fleet_supervision::State;
 
 use crate::{
@@ -88,13 +91,14 @@ impl Task {
     /// Stores the findings about a changed file, and has the file written again if it needs that.
     pub(super) fn edited(&mut self, Seen { stamps, keys, unaccepted, fault }: Seen) {
         let has_keys = !keys.is_empty();
+        let keys = keys.iter().map(|key| without_secrets(key, &self.assignment)).collect();
         (self.edits.stamps, self.edits.keys) = (Some(stamps), keys);
         let refusal = self.edits.refusal.take();
         let Some(file) = self.plan.as_ref().and_then(|plan| plan.shared_file.as_ref()) else {
             return;
         };
         let earlier = file.replaced();
-        self.edits.notice = match (fault, refusal) {
+        let notice: String = match (fault, refusal) {
             (Some(Fault::Reset), _) => {
                 self.give_config_again(has_keys);
                 self.edits.notice =
@@ -109,6 +113,8 @@ impl Task {
             (None, Some(words)) => return self.blame_settings(words),
             (None, None) => return,
         };
+        // The notice outlasts the secrets, which a stop removes.
+        self.edits.notice = without_secrets(&notice, &self.assignment);
         let why = &self.edits.notice;
         tracing::warn!(agent = %self.id, why, "writing the agent's configuration again");
         self.give_config_again(false);

@@ -6,7 +6,7 @@ pub(crate) use fleet_definition::reply::as_text;
 use fleet_definition::{
     conversation::{Conversation, Exchange, ReplyDetails, Transport},
     definition::Step,
-    masking::{shortened, without_secrets},
+    masking::{answer_without_secrets, shortened},
     reply::{Progress, Reply},
     template::Variables,
 };
@@ -44,7 +44,7 @@ impl Unanswered {
     /// Removes the agent's secrets from the reason, because callers and viewers read the reason.
     pub(crate) fn masked(mut self, assignment: &Assignment) -> Self {
         let (Self::Lost(why) | Self::NotNow(why) | Self::Refused(why)) = &mut self;
-        *why = without_secrets(why, assignment);
+        *why = answer_without_secrets(why, assignment);
         self
     }
 }

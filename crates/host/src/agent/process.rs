@@ -2,7 +2,10 @@
 
 use std::{process::ExitStatus, sync::Arc, time::Duration};
 
-use fleet_definition::launch_plan::{Plan, Refusal, block};
+use fleet_definition::{
+    launch_plan::{Plan, Refusal, block},
+    masking::without_secrets,
+};
 use fleet_process::{Child, LAUNCH_HINDERED, MemoryWatch, read_from, signal_or_code};
 use fleet_supervision::{Event, Exit, State};
 use tokio::time::Instant;
@@ -79,7 +82,8 @@ impl Task {
                 self.load_served(&assignment);
                 if let Some(file) = plan.shared_file.as_ref().filter(|_| !refused_edits.is_empty())
                 {
-                    self.edits.notice = file.refusal_notice(&refused_edits, "it did not start");
+                    let notice: String = file.refusal_notice(&refused_edits, "it did not start");
+                    self.edits.notice = without_secrets(&notice, &assignment);
                 }
                 (self.given, self.updating, self.update) = (Given::all(assignment), None, None);
                 self.version = Some(version);

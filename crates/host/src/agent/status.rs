@@ -58,6 +58,7 @@ impl Task {
         }
         let (update, refusal) = self.update_report();
         if !refusal.is_empty() && message.is_empty() {
+            let refusal: String = without_secrets(&refusal, &self.assignment);
             message = format!("goes on with its previous configuration: {refusal}");
         }
         if self.life.at_rest() || self.life.state() == State::BackingOff {
@@ -89,7 +90,7 @@ impl Task {
             missing_tuning: self.missing_tuning(),
             model_properties: self.model_properties(),
             own_config_keys: self.edits.keys.clone(),
-            config_notice: without_secrets(&self.edits.notice, &self.assignment),
+            config_notice: self.edits.notice.clone(),
             is_unresponsive: state == Reported::Ready && self.customers.is_unresponsive(),
             // `report` adds these fields.
             is_in_chat: false,
@@ -112,7 +113,10 @@ impl Task {
     fn with_refused_host(&self, message: String) -> String {
         let lacking = self.node.observed.lacking_hosts().get(&self.id).cloned();
         match lacking.filter(|_| self.life.state() != State::Stopped) {
-            Some(entry) => format!("{message}; allowed_hosts lacks {entry}"),
+            Some(entry) => {
+                let entry: String = without_secrets(&entry, &self.assignment);
+                format!("{message}; allowed_hosts lacks {entry}")
+            }
             None => message,
         }
     }
