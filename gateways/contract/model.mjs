@@ -32,6 +32,10 @@ import { ROOT } from "./settings.mjs";
 const CONTEXT = /<<<BEGIN_OPENCLAW_INTERNAL_CONTEXT>>>.*?<<<END_OPENCLAW_INTERNAL_CONTEXT>>>/g;
 const ABOUT_TOOLS = /"(tool_calls|tool_use|function_call)"/;
 const JSON_TYPE = { "content-type": "application/json" };
+/** OpenAI's other transcribers end on 26 February 2027. */
+const TRANSCRIBERS = ["whisper", "gpt-transcribe"];
+/** Groq and OpenAI refuse `.oga`. */
+const AUDIO_ENDINGS = /\.(ogg|mp3|m4a|wav)$/;
 
 /** @type {(request: Table) => number} Estimates 4 bytes a token, without the syntax of JSON. */
 export function tokensOf({ messages, input, system, instructions, tools = [] }) {
@@ -121,7 +125,8 @@ export class Model {
     const form = await new globalThis.Response(new Uint8Array(body), { headers }).formData();
     const file = /** @type {File} */ (form.get("file"));
     const { hears } = this.behaviour;
-    if (!hears || form.get("model") !== "whisper" || !/\.(og[ga]|mp3|m4a|wav)$/.test(file.name)) {
+    const isServed = TRANSCRIBERS.includes(String(form.get("model")));
+    if (!hears || !isServed || !AUDIO_ENDINGS.test(file.name)) {
       return response.writeHead(400, JSON_TYPE).end("{}");
     }
     const text = hears === "whisper" ? await askWhisper(await file.arrayBuffer()) : hears;

@@ -21,6 +21,11 @@ const MISTRAL_KEYS = [
   "random_seed", "response_format", "tools", "tool_choice", "parallel_tool_calls", "n",
   "presence_penalty", "frequency_penalty", "reasoning_effort", "prompt_cache_key", "safe_prompt",
 ];
+/** @type {Record<string, RegExp>} The models that refuse a type. `enabled` has `budget_tokens`. */
+const REFUSED_THINKING = {
+  disabled: /^claude-((sonnet|opus)-5-[56]|fable|mythos)/,
+  enabled: /^claude-(opus-4-[78]|[a-z]+-5)/,
+};
 
 /** @type {(request: Table) => boolean} */
 const repeatsThought = ({ messages }) => messages.some((it) => "reasoning_content" in it);
@@ -38,8 +43,12 @@ export const PROVIDERS = {
   },
   anthropic: {
     url: "https://api.anthropic.com",
-    refuses: ({ max_tokens, messages }) =>
-      (!max_tokens || messages.at(-1).role === "assistant") && [400, "invalid request"],
+    refuses({ model, thinking, max_tokens, messages }) {
+      if (REFUSED_THINKING[thinking?.type]?.test(model)) {
+        return [400, `thinking.type.${thinking.type} is not supported for this model`];
+      }
+      return (!max_tokens || messages.at(-1).role === "assistant") && [400, "invalid request"];
+    },
   },
   gemini: {
     url: "https://generativelanguage.googleapis.com/v1beta/openai",

@@ -15,7 +15,7 @@ import { fill, isTable, mapValues, merge } from "./settings.mjs";
 const VARIANTS = ["nanobot", "openclaw", "telegram", "whatsapp", "whatsapp_cloud", "web", "slack", "sample", "whole"];
 const LIMIT_MS = Number(process.env.FLEET_STEP_S ?? 120) * 1000;
 const APOLOGY = "Sorry, please call the counter.";
-/** The bot that `setup` writes for the audience `everyone`. */
+/** The bot that `setup` writes for the audience `everyone`, and a model that is listed with images. */
 const USUAL_AGENT = {
   provider: "",
   direct: false,
@@ -162,7 +162,9 @@ export class Scene {
     Object.assign(stage.model, { behaviour: {}, calls: [] });
     stage.shop.calls = [];
     try {
-      await stage.start(merge(USUAL_AGENT, agent));
+      // The usual properties would hide what a gateway makes of a real model's name.
+      const usual = agent.provider ? { ...USUAL_AGENT, properties: {} } : USUAL_AGENT;
+      await stage.start(merge(usual, agent));
       this.before = await this.report();
       await this.run(steps);
       if (ends_unsettled) return await stage.host.stop("SIGKILL");

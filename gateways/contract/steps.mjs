@@ -103,6 +103,7 @@ const OF_MODEL = {
   asked: ({ stage }, pattern) => expect(stage.model.calls.at(-1).asked, `~${pattern}`),
   tokens: (scene, bound) => expect((scene.figures.tokens = tokensOf(lastRequest(scene))), bound),
   refusals: ({ stage }, all) => expect(stage.model.calls.flatMap((it) => it.refusal ?? []), all),
+  models: ({ stage }, all) => expect([...new Set(stage.model.calls.map((it) => it.request.model))], all),
   local_time(scene) {
     const { time_zone: timeZone } = scene.stage.agent.bot;
     const minuteAt = (agoS) =>

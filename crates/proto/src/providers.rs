@@ -1,5 +1,7 @@
 //! The providers of models that a route can name.
 
+use serde_json::Value;
+
 use crate::v1::model_route::Api;
 
 /// Names and usual base addresses. The last four are servers on the node itself.
@@ -16,6 +18,9 @@ pub const KNOWN: [(&str, &str); 11] = [
     ("lmstudio", "http://127.0.0.1:1234/v1"),
     ("vllm", "http://127.0.0.1:8000/v1"),
 ];
+
+/// The model for voice notes that both gateways get on a native route to OpenAI.
+pub const TRANSCRIBER: &str = "gpt-transcribe";
 
 /// Returns all names, for a message.
 pub fn names() -> String {
@@ -51,4 +56,22 @@ pub(crate) fn speaks(name: &str, api: Api) -> bool {
 /// Returns whether a model of OpenAI takes tools only through the Responses API.
 pub fn needs_responses(model: &str) -> bool {
     model.starts_with("gpt-5.6") || model.starts_with("gpt-6")
+}
+
+/// Returns the day on which a model ends, from its entry in the list of OpenAI, Anthropic or Mistral.
+pub fn shutdown_date(entry: &Value) -> Option<&str> {
+    let time =
+        ["shutdown_date", "retires_at", "deprecation"].iter().find_map(|it| entry[it].as_str());
+    time?.split('T').next()
+}
+
+/// Returns the name under which a list has a model.
+///
+/// Anthropic also takes `claude-opus-4-5`, but lists only `claude-opus-4-5-20251101`.
+pub fn listed_name<'a>(names: impl Iterator<Item = &'a str>, model: &str) -> Option<&'a str> {
+    let is_day = |it: &str| it.len() == 8 && it.bytes().all(|it| it.is_ascii_digit());
+    let is_snapshot = |name: &str| {
+        name.rsplit_once('-').is_some_and(|(alias, day)| alias == model && is_day(day))
+    };
+    names.filter(|it| *it == model || is_snapshot(it)).max_by_key(|it| (*it == model, *it))
 }

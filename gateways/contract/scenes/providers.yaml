@@ -27,3 +27,35 @@
           - {say: Q1, read: A1, request: ~Tea costs 3}
           - {model: {}, say: Q2, read: A2, refusals: [], settle: true}
     - same_requests: {except: "{differs}"}
+
+"{id} answers, and sees a photo, with the settings of setup":
+  for_each:
+    # Release 0.6.0 has written only the sizes.
+    - {id: claude-sonnet-5-5, stated: &sizes {context_tokens: 1000000, output_tokens: 8192}}
+    - {id: claude-opus-5-6, stated: *sizes}
+    - {id: claude-haiku-5-5, stated: *sizes}
+    - {id: claude-sonnet-5-6, stated: {context_tokens: 1000000, output_tokens: 8192, images: true}}
+  only: [telegram]
+  slow: true
+  agent: {provider: anthropic, model: "{id}", properties: "{stated}"}
+  steps:
+    - {say: Q1, read: A1, refusals: []}
+    - {file: {kind: photo}, read: Good day!, models: ["{id}"], asked: '"type":"image"', refusals: []}
+
+"a photo for the unknown model {id} goes to no other model":
+  for_each:
+    - {name: anthropic, id: claude-next}
+    - {name: openai, id: gpt-next}
+  only: [openclaw, telegram]
+  slow: true
+  agent: {provider: "{name}", model: "{id}"}
+  steps:
+    - {file: {kind: photo}, read: Good day!, models: ["{id}"]}
+
+a bot at OpenAI hears voice notes without the key transcription:
+  only: [telegram]
+  slow: true
+  agent: {provider: openai, model: gpt-6.1-terra, bot: {transcription: ""}}
+  steps:
+    - model: {hears: a table for quintuplets}
+    - {file: {kind: voice}, read: Good day!, asked: a table for quintuplets}

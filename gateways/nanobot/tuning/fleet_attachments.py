@@ -11,6 +11,7 @@ import os
 import resource
 import subprocess
 import sys
+import tempfile
 from contextlib import suppress
 
 from fleet_bot import BOT
@@ -30,6 +31,16 @@ reading: asyncio.Lock = asyncio.Lock()
 
 
 async def transcribe(path: str) -> str:
+    if not path.lower().endswith((".oga", ".opus")):
+        return await ask_transcriber(path)
+    # Providers judge by the ending, and not all know these two for Ogg.
+    with tempfile.TemporaryDirectory() as folder:
+        link = f"{folder}/voice.ogg"
+        os.symlink(os.path.abspath(path), link)
+        return await ask_transcriber(link)
+
+
+async def ask_transcriber(path: str) -> str:
     if not BOT.transcription:
         audio = find("nanobot.audio.transcription")
         config = audio.resolve_transcription_config(find("nanobot.config.loader:load_config")())

@@ -40,7 +40,7 @@ fn check_transcription(stated: &str, models: &Models) -> Result<(), String> {
     let route = name.parse::<fleet_types::RouteName>().ok().and_then(|it| models.routes.get(&it));
     let why = match route.filter(|it| it.api == ModelApi::OpenAi) {
         _ if stated.is_empty() => return Ok(()),
-        _ if model.is_empty() => "names no model: write ROUTE/MODEL, like main/whisper-1",
+        _ if model.is_empty() => "names no model: write ROUTE/MODEL, like main/gpt-transcribe",
         None => "names no route with `api: openai`: add such a route to `models`",
         Some(route) if allows_model(&route.options.allowed_models, model) => return Ok(()),
         Some(_) => "is not allowed on its route: extend `allowed_models`",

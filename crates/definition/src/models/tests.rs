@@ -170,3 +170,51 @@ fn both_gateways_learn_the_provider_behind_a_route() {
         assert_eq!(config["models"]["providers"]["fleet"]["headers"]["x-fleet-provider"], name);
     }
 }
+
+#[test]
+fn openclaw_thinks_only_where_it_knows_the_form_that_a_claude_takes() {
+    let sizes = stating(&json!({"context_tokens": 1_000_000, "output_tokens": 8_192}));
+    for (model, thinks) in [
+        ("claude-sonnet-5-5", true),
+        ("claude-sonnet-5-6", true),
+        ("claude-opus-5-6", true),
+        ("claude-fable-5-2", true),
+        ("claude-mythos-5-2", true),
+        ("claude-haiku-5-5", false),
+    ] {
+        let (_, shown) = written("openclaw", OTHER, model, &sizes);
+        assert_eq!((shown.thinking, shown.images), (Some(thinks), Some(true)), "{model}");
+    }
+}
+
+#[test]
+fn openclaw_shows_photos_only_to_a_model_that_the_owner_has_named() {
+    let of_photos = |url: &str, config: Value| {
+        written("openclaw", url, "new", &config).0["agents"]["defaults"]["imageModel"].clone()
+    };
+    assert_eq!(of_photos(OPENAI, json!({})), json!({"primary": "openai/new"}));
+    assert_eq!(of_photos(OTHER, json!({})), json!({"primary": "fleet/new"}));
+    let own = json!({"agents": {"defaults": {"imageModel": "openai/eyes"}}});
+    assert_eq!(of_photos(OPENAI, own), "openai/eyes");
+}
+
+#[test]
+fn both_gateways_get_the_transcriber_whose_end_the_node_watches() {
+    for (runtime, pointer, own) in [
+        ("nanobot", "/transcription/model", json!({"transcription": {"model": "own"}})),
+        (
+            "openclaw",
+            "/tools/media/models/0/model",
+            json!({"tools": {"media": {"models": [{"model": "own"}]}}}),
+        ),
+    ] {
+        let transcriber = |url: &str, config: &Value| {
+            let spec = AgentSpec { bot: Some(Bot::default()), ..AgentSpec::default() };
+            written_for(spec, runtime, url, "m", config).0.pointer(pointer).cloned()
+        };
+        let usual = fleet_proto::providers::TRANSCRIBER;
+        assert_eq!(transcriber(OPENAI, &json!({})), Some(usual.into()), "{runtime}");
+        assert_eq!(transcriber(OPENAI, &own), Some("own".into()), "{runtime}");
+        assert_eq!(transcriber(OTHER, &json!({})), None, "{runtime}");
+    }
+}
