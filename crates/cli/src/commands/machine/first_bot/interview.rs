@@ -169,11 +169,12 @@ async fn ask_key_and_model(
     let mut stated = (!(may_ask && needs_key)).then(|| from_file.unwrap_or_default());
     loop {
         let check = async |key: &str| Ok((key.to_owned(), provider.models(key).await?));
-        let (key, mut models) = KEY.ask(stated.take().as_deref(), check).await?;
+        let (key, models) = KEY.ask(stated.take().as_deref(), check).await?;
         let (name, trial) = ask_model(&provider, &key, &models, model).await?;
         if trial.state() == State::Answered {
             eprintln!("  {name} answers");
-            let Listed { context_tokens, shutdown_date } = models.remove(&name).unwrap_or_default();
+            let Listed { context_tokens, images, shutdown_date } =
+                provider::entry(&models, &name).cloned().unwrap_or_default();
             if let Some(date) = shutdown_date {
                 eprintln!(
                     "warning: the provider shuts {name} down on {}: change the bot's model by then",
@@ -194,7 +195,15 @@ async fn ask_key_and_model(
             if !takes_tools {
                 eprintln!("  {name} has refused a tool, so the bot will not call a person");
             }
-            return Ok(Model { provider, key, name, context_tokens, transcriber, takes_tools });
+            return Ok(Model {
+                provider,
+                key,
+                name,
+                context_tokens,
+                images,
+                transcriber,
+                takes_tools,
+            });
         }
         ensure!(may_ask, "{}: {}", KEY.option, trial.message);
         eprintln!("  {}", trial.message);

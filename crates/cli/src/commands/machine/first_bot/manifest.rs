@@ -49,6 +49,8 @@ pub struct Model {
     pub key: String,
     pub name: String,
     pub context_tokens: Option<u64>,
+    /// Whether the model sees photos; none if its provider does not say.
+    pub images: Option<bool>,
     /// The provider's model for voice notes.
     pub transcriber: Option<&'static str>,
     pub takes_tools: bool,
@@ -75,7 +77,8 @@ impl Answers {
 
 /// Returns the manifest. Fails if a secret was pasted into another answer.
 pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
-    let Model { provider, key, name, context_tokens, transcriber, takes_tools } = &answers.model;
+    let Model { provider, key, name, context_tokens, images, transcriber, takes_tools } =
+        &answers.model;
     let mut route = json!({"api": provider.api, "url": provider.url});
     if !key.is_empty() {
         route["secret"] = provider.secret_name().into();
@@ -105,6 +108,10 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
         let output = most.min(context / 8);
         agent["config"]["fleet-cluster"]["model"] =
             json!({"context_tokens": context, "output_tokens": output});
+    }
+    // `thinking` is left to the runtime's file, because it also depends on what a gateway knows.
+    if let Some(images) = images {
+        agent["config"]["fleet-cluster"]["model"]["images"] = (*images).into();
     }
     if let Some((account, audience)) = &answers.telegram {
         let mut channel = json!({"token": TOKEN_SECRET});

@@ -28,19 +28,46 @@ const CONTEXT_PLACES: [&str; 6] = [
     "/max_input_tokens",
 ];
 
-/// Models for voice notes, of which a bot gets the first that its provider lists.
-const TRANSCRIBERS: [&str; 4] =
-    ["gpt-4o-mini-transcribe", "whisper-1", "whisper-large-v3-turbo", "voxtral-mini-latest"];
+/// Models for voice notes, in the order of preference.
+const TRANSCRIBERS: [&str; 6] = [
+    providers::TRANSCRIBER,
+    "gpt-4o-mini-transcribe",
+    "whisper-1",
+    "whisper-large-v3-turbo",
+    "voxtral-mini-transcribe-latest",
+    "voxtral-mini-latest",
+];
 
 /// The models that a provider lists, by name.
 pub type Models = BTreeMap<String, Listed>;
 
 /// A model's entry in the list of its provider.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Listed {
     pub context_tokens: Option<u64>,
+    /// Whether the model sees photos; none if the list does not say.
+    pub images: Option<bool>,
     /// The day on which the provider stops serving the model.
     pub shutdown_date: Option<String>,
+}
+
+/// Reads an entry in the list of Anthropic, Mistral or OpenRouter.
+fn sees_images(model: &Value) -> Option<bool> {
+    let capabilities = &model["capabilities"];
+    let stated = capabilities["image_input"]["supported"].as_bool();
+    let inputs = model["architecture"]["input_modalities"].as_array();
+    let among_inputs = inputs.map(|all| all.iter().any(|it| it == "image"));
+    stated.or(capabilities["vision"].as_bool()).or(among_inputs)
+}
+
+fn read_models(list: &Value) -> Models {
+    let listed = |model: &Value| {
+        let context_tokens = CONTEXT_PLACES.iter().find_map(|it| model.pointer(it)?.as_u64());
+        let images = sees_images(model);
+        let shutdown_date = providers::shutdown_date(model).map(str::to_owned);
+        Some((model["id"].as_str()?.to_owned(), Listed { context_tokens, images, shutdown_date }))
+    };
+    list["data"].as_array().into_iter().flatten().filter_map(listed).collect()
 }
 
 /// The settings of a route, without its key.
@@ -54,11 +81,15 @@ pub struct Provider {
     pub workspace: Option<String>,
 }
 
-/// Returns a listed model that turns speech into text.
+/// Returns the entry of a model, which the list may have under a longer name.
+pub fn entry<'a>(models: &'a Models, name: &str) -> Option<&'a Listed> {
+    models.get(providers::listed_name(models.keys().map(String::as_str), name)?)
+}
+
+/// Returns a listed model that turns speech into text, if possible one without an announced end.
 pub fn transcriber(models: &Models) -> Option<&'static str> {
-    TRANSCRIBERS
-        .into_iter()
-        .find(|name| models.get(*name).is_some_and(|it| it.shutdown_date.is_none()))
+    let listed = TRANSCRIBERS.into_iter().filter(|it| models.contains_key(*it));
+    listed.min_by_key(|it| models[*it].shutdown_date.is_some())
 }
 
 impl Provider {
@@ -130,12 +161,7 @@ impl Provider {
             );
             bail!("the provider refuses this key ({})", answer.explanation(key));
         }
-        let listed = |model: &Value| {
-            let context_tokens = CONTEXT_PLACES.iter().find_map(|it| model.pointer(it)?.as_u64());
-            let shutdown_date = model["shutdown_date"].as_str().map(str::to_owned);
-            Some((model["id"].as_str()?.to_owned(), Listed { context_tokens, shutdown_date }))
-        };
-        Ok(answer.json["data"].as_array().into_iter().flatten().filter_map(listed).collect())
+        Ok(read_models(&answer.json))
     }
 
     /// Returns the headers that each call through the route needs.
@@ -166,7 +192,44 @@ impl Provider {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn each_provider_has_its_own_words_for_images_and_for_an_end() {
+        let of_anthropic = json!({"image_input": {"supported": true}});
+        let models = read_models(&json!({"data": [
+            {"id": "anthropic", "capabilities": of_anthropic, "retires_at": "2027-01-22T00:00:00Z"},
+            {"id": "mistral", "capabilities": {"vision": false}, "deprecation": "2027-04-30T12:00:00Z"},
+            {"id": "openai", "shutdown_date": "2027-02-26"},
+            {"id": "openrouter", "architecture": {"input_modalities": ["text", "image"]}},
+            {"id": "silent", "capabilities": null, "retires_at": null},
+        ]}));
+        let found = models.values().map(|it| (it.images, it.shutdown_date.as_deref()));
+        let expected = [
+            (Some(true), Some("2027-01-22")),
+            (Some(false), Some("2027-04-30")),
+            (None, Some("2027-02-26")),
+            (Some(true), None),
+            (None, None),
+        ];
+        assert_eq!(Vec::from_iter(found), expected);
+    }
+
+    #[test]
+    fn a_transcriber_with_an_end_is_the_last_choice() {
+        let chosen = |ending: &str, lasting: &str| {
+            let list = json!([{"id": ending, "shutdown_date": "2027-02-26"}, {"id": lasting}]);
+            transcriber(&read_models(&json!({"data": list})))
+        };
+        assert_eq!(chosen("whisper-1", "gpt-transcribe"), Some("gpt-transcribe"));
+        let of_mistral = "voxtral-mini-transcribe-latest";
+        assert_eq!(chosen("voxtral-mini-latest", of_mistral), Some(of_mistral));
+        assert_eq!(chosen("gpt-transcribe", "whisper-1"), Some("whisper-1"));
+        assert_eq!(chosen("voxtral-mini-latest", "chat"), Some("voxtral-mini-latest"));
+        assert_eq!(chosen("chat", "other"), None);
+    }
 
     #[test]
     fn a_provider_is_a_name_or_an_address_without_secrets() {
