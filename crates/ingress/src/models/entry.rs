@@ -40,7 +40,7 @@ use super::{
     plain::{self, LogLine},
     request::Facts,
     shutdowns::Shutdowns,
-    target::Target,
+    target::{Target, transcription_of},
     tools::{self, Catalogs},
     upstream::Upstream,
 };
@@ -284,6 +284,8 @@ impl Entry {
         };
         called.subject.is_conversation = call.kind == Kind::Conversation;
         let bot = fleet.and_then(|it| it.bots.get(agent.agent.as_str()));
+        let transcribing = fleet.filter(|_| bot.is_some() && call.path.ends_with("transcriptions"));
+        called.subject.transcriber = transcribing.map(|it| transcription_of(it, agent).to_owned());
         let history_tokens = bot.filter(|_| called.subject.is_conversation);
         let whole: Bytes = self.buffers.read(&agent.fleet, body).await?;
         // These bytes keep the memory reserved for their shorter copies.

@@ -146,6 +146,10 @@ impl Admitted<'_> {
             let failed = match self.pass(entry, targets).await {
                 Ok(response) => {
                     entry.shutdowns.watch(&targets[0]);
+                    // The owner must hear of this end also if no guest sends a voice note.
+                    if let Some(transcriber) = targets[0].transcriber() {
+                        entry.shutdowns.watch(&transcriber);
+                    }
                     return response;
                 }
                 Err(failed) if is_second_turn(&first) => return *failed.response,

@@ -1,4 +1,4 @@
-//! Asks OpenAI once a day whether it has announced the end of a bot's model.
+//! Asks a provider once a day whether it has announced the end of a bot's model or transcriber.
 
 use std::{
     collections::BTreeMap,
@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use fleet_proto::providers;
-use http::{Method, Request};
+use fleet_proto::{providers, v1::model_route::Api};
+use http::{HeaderValue, Method, Request, Uri};
 use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
@@ -17,6 +17,9 @@ use super::{answer::whole, faults::is_word, formats::Call, target::Target, upstr
 const PAUSE: Duration = Duration::from_secs(24 * 3_600);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const LIST_BYTES_MAX: usize = 1 << 20;
+
+/// The providers whose lists of models announce ends.
+const ANNOUNCING: [&str; 3] = ["anthropic", "mistral", "openai"];
 
 /// Most models that the node watches, because an agent can name any number of them.
 const MODELS_MAX: usize = 2_000;
@@ -32,7 +35,12 @@ pub(super) struct Shutdowns(Arc<Mutex<BTreeMap<String, Watched>>>);
 
 /// Prepares the request for a provider's list of models.
 fn list_models(target: &Target<'_>) -> Option<impl Future<Output = Option<Value>> + use<>> {
-    let (head, ()) = Request::new(()).into_parts();
+    let (mut head, ()) = Request::new(()).into_parts();
+    if target.route.api() == Api::Anthropic {
+        head.headers.insert("anthropic-version", HeaderValue::from_static("2023-06-01"));
+        // The usual page has only the newest models, which do not end.
+        head.uri = Uri::from_static("/?limit=1000");
+    }
     let call = Call::of(target.route.api(), &Method::GET, "models")?;
     let request = target.request(&head, &call, None).ok()?.map(|()| whole(""));
     let options = target.connection()?;
@@ -44,9 +52,9 @@ fn list_models(target: &Target<'_>) -> Option<impl Future<Output = Option<Value>
 }
 
 impl Shutdowns {
-    /// Asks about a model that has answered, unless the node has done so within a day.
+    /// Asks about a model that a bot uses, unless the node has done so within a day.
     pub(super) fn watch(&self, target: &Target<'_>) {
-        if target.route.provider != "openai" && providers::at(&target.route.url) != Some("openai") {
+        if !target.provider().is_some_and(|it| ANNOUNCING.contains(&it)) {
             return;
         }
         let model = target.subject.model.clone();
@@ -64,8 +72,11 @@ impl Shutdowns {
         let shared = self.clone();
         fleet_runtime::spawn(async move {
             let list = timeout(ANSWER_TIMEOUT, listing).await.ok()??;
-            let entry = list["data"].as_array()?.iter().find(|it| it["id"] == model)?;
-            let date = entry["shutdown_date"].as_str().filter(|it| is_word(it));
+            let entries = list["data"].as_array()?;
+            let names = entries.iter().filter_map(|it| it["id"].as_str());
+            let name = providers::listed_name(names, &model)?;
+            let entry = entries.iter().find(|it| it["id"] == name)?;
+            let date = providers::shutdown_date(entry).filter(|it| is_word(it));
             shared.0.lock().expect("no holder panics").get_mut(&key)?.date = date.map(Into::into);
             Some(())
         });

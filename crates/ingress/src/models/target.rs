@@ -5,7 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_client::outbound::Options;
 use fleet_core::model::{allows_model, split_fallback};
-use fleet_proto::{convert::route_options::secrets_of, host::FleetRoutes, v1::ModelRoute};
+use fleet_proto::{
+    convert::route_options::secrets_of, host::FleetRoutes, providers, v1::ModelRoute,
+};
 use fleet_types::AgentId;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, request::Parts};
 
@@ -41,6 +43,11 @@ pub(super) fn fingerprint(fleet: &FleetRoutes, name: &str) -> u64 {
     hasher.finish()
 }
 
+/// Returns the key `transcription` of a bot, which is empty if the bot has none.
+pub(super) fn transcription_of<'a>(fleet: &'a FleetRoutes, bot: &AgentId) -> &'a str {
+    fleet.transcribers.get(bot.agent.as_str()).map_or("", String::as_str)
+}
+
 /// A route and a model that may answer a call.
 pub(super) struct Target<'a> {
     fleet: &'a FleetRoutes,
@@ -58,6 +65,7 @@ impl<'a> Target<'a> {
             fingerprint: fingerprint(fleet, name),
             model: String::new(),
             is_conversation: false,
+            transcriber: None,
             is_fallback: false,
             replaces_model: false,
         };
@@ -90,11 +98,29 @@ impl<'a> Target<'a> {
                 next.subject.model = model.to_owned();
                 next.subject.is_fallback = true;
                 next.subject.is_conversation = own.is_conversation;
+                next.subject.transcriber.clone_from(&own.transcriber);
                 next.subject.replaces_model = name == own.route;
                 all.push(next);
             }
         }
         all
+    }
+
+    /// Returns the name of the provider behind the route, if the cluster knows the provider.
+    pub(super) fn provider(&self) -> Option<&'a str> {
+        let stated = Some(self.route.provider.as_str()).filter(|it| !it.is_empty());
+        stated.or_else(|| providers::at(&self.route.url))
+    }
+
+    /// Returns the target for the voice notes of the bot that chats with this target.
+    pub(super) fn transcriber(&self) -> Option<Self> {
+        let Subject { agent, route, .. } = &self.subject;
+        let is_openai = self.provider() == Some("openai");
+        let usual = is_openai.then_some((route.as_str(), providers::TRANSCRIBER));
+        let (route, model) = transcription_of(self.fleet, agent).split_once('/').or(usual)?;
+        let mut target = Self::called(self.fleet, agent, route)?;
+        target.subject.model = model.into();
+        Some(target)
     }
 
     /// Returns the names of the route and of the model.

@@ -104,6 +104,107 @@ fn the_status_names_an_ending_model_and_a_chat_of_apologies() {
     });
 }
 
+/// Starts a provider with the lists of Anthropic, Mistral and OpenAI, which has shut `gone` down.
+async fn provider_with_ends() -> Server {
+    Server::start(|request| {
+        let is_whole = request.uri().query() == Some("limit=1000")
+            && request.headers().contains_key("anthropic-version");
+        let list = match request.uri().path() {
+            "/anthropic/v1/models" if is_whole => {
+                json!([{"id": "claude-20251101", "retires_at": "2099-01-22T00:00:00Z"}])
+            }
+            "/mistral/models" => json!([{"id": "voxtral", "deprecation": "2099-04-30T12:00:00Z"}]),
+            _ => json!([{"id": "gpt-transcribe", "shutdown_date": "2099-02-26"}]),
+        };
+        let usage = json!({"input_tokens": 1, "output_tokens": 1});
+        let (status, body) = match request.body() {
+            it if it.contains("gone") => (404, json!({"error": {"code": "model_not_found"}})),
+            it if it.contains("noise") => (400, json!({"error": {"code": "invalid_value"}})),
+            _ => (200, json!({"usage": usage, "data": list})),
+        };
+        let head =
+            hyper::Response::builder().status(status).header("content-type", "application/json");
+        head.body(body.to_string()).unwrap()
+    })
+    .await
+}
+
+/// Applies a bot in a fleet whose routes have the names of their providers.
+async fn apply_at(bed: &Testbed, provider: &Server, model: &str, transcription: &str) {
+    let route = |name: &str, api: &str| json!({"api": api, "provider": name, "url": format!("http://{}/{name}", provider.address)});
+    let models = json!({
+        "anthropic": route("anthropic", "anthropic"),
+        "mistral": route("mistral", "openai"),
+        "openai": route("openai", "openai"),
+    });
+    let agent =
+        json!({"runtime": "nanobot", "model": model, "bot": {"transcription": transcription}});
+    let manifest = json!({"fleets": {"f": {"models": models, "agents": {"a": agent}}}}).to_string();
+    let request = v1::ApplyManifestRequest { manifest, ..Default::default() };
+    ManifestServiceClient::new(bed.admin()).apply_manifest(request).await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+}
+
+#[test]
+fn the_status_names_the_ends_at_each_provider_also_before_a_voice_note() {
+    run(async |bed| {
+        let provider = provider_with_ends().await;
+        for (model, transcription, path, expected) in [
+            (
+                "anthropic/claude",
+                "",
+                "v1/messages",
+                "2099-01-22, the provider shuts down anthropic/",
+            ),
+            ("anthropic/new", "mistral/voxtral", "v1/messages", "2099-04-30, the provider shuts"),
+            ("openai/new", "", "chat/completions", "openai/gpt-transcribe, which transcribes"),
+            ("openai/new", "openai/lasting", "chat/completions", ""),
+        ] {
+            apply_at(bed, &provider, model, transcription).await;
+            let node = bed.node(1);
+            let bot = node.for_agents().with_bearer(&node.key_of("f/a"));
+            let (route, name) = model.split_once('/').unwrap();
+            let turn = json!({"model": name, "messages": [{"role": "user", "content": "hi"}]});
+            bot.post(&format!("/models/{route}/{path}"), &turn).await.json(200);
+            sleep(Duration::from_secs(3)).await;
+            let message = bed.problem("MODEL_ENDS").await.unwrap_or_default().message;
+            assert!(message.contains(expected), "{model} {transcription}: {message}");
+            assert_eq!(message.is_empty(), expected.is_empty(), "{message}");
+        }
+    });
+}
+
+#[test]
+fn failed_transcriptions_count_although_other_calls_work() {
+    run(async |bed| {
+        let provider = provider_with_ends().await;
+        apply_at(bed, &provider, "openai/new", "openai/gone").await;
+        let node = bed.node(1);
+        let bot = node.for_agents().with_bearer(&node.key_of("f/a"));
+        let problem = async || bed.problem("MODEL_CALLS_FAILING").await.unwrap_or_default().message;
+        let transcribe = async |model: &str, status: u16| {
+            let head = hyper::Request::post("/models/openai/audio/transcriptions")
+                .header("content-type", "multipart/form-data; boundary=b");
+            let part = "Content-Disposition: form-data; name=\"model\"";
+            bot.send(head, format!("--b\r\n{part}\r\n\r\n{model}\r\n--b--\r\n")).await.json(status);
+            let other = json!({"model": "vectors", "input": "hi"});
+            bot.post("/models/openai/embeddings", &other).await.json(200);
+            sleep(Duration::from_secs(3)).await;
+            problem().await
+        };
+        let message = transcribe("gone", 404).await;
+        assert!(message.contains("refuses its model for voice notes"), "{message}");
+        apply_at(bed, &provider, "openai/new", "openai/lasting").await;
+        assert_eq!(problem().await, "");
+        for _ in 0..2 {
+            assert_eq!(transcribe("noise", 400).await, "");
+        }
+        let message = transcribe("noise", 400).await;
+        assert!(message.contains("3 calls for voice notes failed"), "{message}");
+        assert_eq!(transcribe("lasting", 200).await, "");
+    });
+}
+
 #[test]
 fn an_edit_opens_a_bot_to_everyone_only_within_a_budget() {
     run(async |bed| {

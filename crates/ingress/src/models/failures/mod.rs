@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     faults::{Cause, Fault, is_word},
-    target::fingerprint,
+    target::{fingerprint, transcription_of},
 };
 
 /// Failed calls in a row from which on a run is a problem.
@@ -28,7 +28,8 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 /// The same time for one model, which agents may have given up while the route works.
 const MODEL_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 
-/// The same time for a refused key or account, which rarely recovers without the operator.
+/// The same time for a refused key or account, which rarely recovers without the operator, and for
+/// transcriptions, because hours may pass between a bot's voice notes.
 const REFUSAL_FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
 /// Shortest pause of a failing provider.
@@ -50,6 +51,8 @@ enum Scope {
     Model(String),
     /// An agent's conversations (true) or its other calls, so that good embeddings hide no failure.
     Agent(AgentId, bool),
+    /// A bot's transcriptions under one value of its key `transcription`.
+    Transcription(AgentId, String),
 }
 
 /// The caller and the target of an attempt.
@@ -60,6 +63,8 @@ pub(super) struct Subject {
     pub(super) fingerprint: u64,
     pub(super) model: String,
     pub(super) is_conversation: bool,
+    /// The key `transcription` of a bot that transcribes; none for all other calls.
+    pub(super) transcriber: Option<String>,
     /// True for a fallback.
     pub(super) is_fallback: bool,
     /// True for a fallback on the called route, whose success says nothing about the agent's model.
@@ -76,7 +81,10 @@ impl Subject {
     }
 
     fn agent_scope(&self) -> Scope {
-        Scope::Agent(self.agent.clone(), self.is_conversation)
+        match &self.transcriber {
+            Some(stated) => Scope::Transcription(self.agent.clone(), stated.clone()),
+            None => Scope::Agent(self.agent.clone(), self.is_conversation),
+        }
     }
 }
 
@@ -87,7 +95,8 @@ struct Run {
     of_provider: u32,
     /// The agent of all calls; none if there are several agents.
     only_agent: Option<AgentId>,
-    /// The latest refusal of the key or the account. For an agent, the refusal of a trial call.
+    /// The latest refusal of the key or the account. For an agent, the refusal of a trial call or
+    /// of its transcriber.
     refusal: Option<String>,
     last_why: String,
     first_at: Instant,
@@ -133,6 +142,7 @@ impl Run {
     fn is_current(&self, scope: &Scope) -> bool {
         let kept: Duration = match scope {
             Scope::Model(_) => MODEL_FORGOTTEN_AFTER,
+            Scope::Transcription(..) => REFUSAL_FORGOTTEN_AFTER,
             _ if self.refusal.is_some() => REFUSAL_FORGOTTEN_AFTER,
             _ => FORGOTTEN_AFTER,
         };
@@ -149,10 +159,14 @@ impl Run {
             (Scope::Agent(..), Some(why)) => {
                 return Some(format!("the provider refuses a chat with its model ({why})"));
             }
+            (Scope::Transcription(..), Some(why)) => {
+                return Some(format!("the provider refuses its model for voice notes ({why})"));
+            }
             _ if self.calls < FAILURES_MIN => return None,
             (Scope::Route | Scope::Model(_), _) if !is_general => return None,
             (Scope::Model(model), _) => format!(" to {model}"),
             (Scope::Agent(_, false), _) => " besides chats, such as transcriptions,".into(),
+            (Scope::Transcription(..), _) => " for voice notes".into(),
             _ => String::new(),
         };
         Some(format!("the last {} calls{which} failed (latest: {})", self.calls, self.last_why))
@@ -213,8 +227,13 @@ impl Failures {
         let is_counted = subject.is_fallback && fault.cause == Cause::Request;
         let agent: Option<Scope> = (is_of_agent && !is_counted).then(|| subject.agent_scope());
         for scope in [Some(Scope::Route), model, agent].into_iter().flatten() {
+            // One such refusal is a problem, because no guest's recording can have caused it.
+            let is_gone = matches!(scope, Scope::Transcription(..)) && fault.cause == Cause::Model;
             let run: &mut Run = runs.entry(scope).or_insert_with(|| Run::new(&subject.agent));
             run.add(&subject.agent, fault, is_of_agent);
+            if is_gone {
+                run.refusal = Some(fault.why.clone());
+            }
         }
         let models = runs.iter().filter(|(scope, _)| matches!(scope, Scope::Model(_)));
         if models.clone().count() > MODELS_MAX
@@ -239,6 +258,7 @@ impl Failures {
                     *name != subject.model && run.only_agent.as_ref() != Some(&subject.agent)
                 }
                 Scope::Agent(id, _) => *id != subject.agent || run.refusal.is_none(),
+                Scope::Transcription(..) => true,
             });
             return;
         };
@@ -298,12 +318,19 @@ impl Failures {
                 return false;
             };
             runs.retain(|scope, run| match scope {
-                Scope::Agent(id, _) if !fleet.agents.contains_key(id.agent.as_str()) => false,
+                Scope::Agent(id, _) | Scope::Transcription(id, _)
+                    if !fleet.agents.contains_key(id.agent.as_str()) =>
+                {
+                    false
+                }
+                Scope::Transcription(id, stated) if stated != transcription_of(fleet, id) => false,
                 _ => run.is_current(scope),
             });
             for (scope, why) in runs.iter().filter_map(|(it, run)| Some((it, run.problem(it)?))) {
                 let key: String = match scope {
-                    Scope::Agent(id, _) => format!("{name}/{route}/{}", id.agent),
+                    Scope::Agent(id, _) | Scope::Transcription(id, _) => {
+                        format!("{name}/{route}/{}", id.agent)
+                    }
                     _ => format!("{name}/{route}"),
                 };
                 found.entry(key).or_insert(why);

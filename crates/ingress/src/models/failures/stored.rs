@@ -17,6 +17,7 @@ enum StoredScope {
     Route,
     Model(String),
     Agent(String, bool),
+    Transcription(String, String),
 }
 
 /// A run without its pause, so that a new daemon tests the provider at once.
@@ -49,6 +50,9 @@ impl StoredRun {
                 Scope::Route => StoredScope::Route,
                 Scope::Model(model) => StoredScope::Model(model.clone()),
                 Scope::Agent(id, converses) => StoredScope::Agent(id.to_string(), *converses),
+                Scope::Transcription(id, stated) => {
+                    StoredScope::Transcription(id.to_string(), stated.clone())
+                }
             },
             calls: run.calls,
             of_provider: run.of_provider,
@@ -69,6 +73,9 @@ impl StoredRun {
             StoredScope::Route => Scope::Route,
             StoredScope::Model(model) => Scope::Model(model.clone()),
             StoredScope::Agent(id, converses) => Scope::Agent(id.parse().ok()?, *converses),
+            StoredScope::Transcription(id, stated) => {
+                Scope::Transcription(id.parse().ok()?, stated.clone())
+            }
         };
         let age: Duration = Duration::from_millis(clock::now().0.saturating_sub(self.last_at_ms));
         let run: Run = Run {
@@ -143,6 +150,25 @@ mod tests {
         fleet.routes.insert("r".into(), ModelRoute { secret: "s".into(), ..Default::default() });
         fleet.keys.insert("r".into(), key.into());
         Arc::new(SetRoutesRequest { fleets: [("f".into(), fleet)].into(), ..Default::default() })
+    }
+
+    #[test]
+    fn failed_transcriptions_count_for_a_day_because_voice_notes_are_rare() {
+        let mut routes = Arc::unwrap_or_clone(routes_with_key("key"));
+        routes.fleets.get_mut("f").unwrap().agents.insert("a".into(), Default::default());
+        let known = fingerprint(&routes.fleets["f"], "r") % 65_536;
+        let routes = Arc::new(routes);
+        for (hours, problems) in [(23, 1), (25, 0)] {
+            let stored = json!([{"fleet": "f", "route": "r", "short_fingerprint": known,
+                "scope": {"transcription": ["f/a", ""]}, "calls": 3, "of_provider": 0,
+                "last_why": "400", "last_at_ms": clock::now().0 - hours * 3_600_000}]);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(&file, stored.to_string()).unwrap();
+            let failures =
+                Failures::new(watch::channel(Some(routes.clone())).1, file.path().into());
+            failures.restore(&routes);
+            assert_eq!(failures.failing().len(), problems, "{hours}");
+        }
     }
 
     #[test]

@@ -107,6 +107,10 @@ impl Exchange<'_> {
         let of_bot = |id: &&AgentId| {
             Some((id.agent.to_string(), state.agent(id)?.spec.bot.as_ref()?.history_tokens))
         };
+        let of_transcriber = |id: &&AgentId| {
+            let stated = &state.agent(id)?.spec.bot.as_ref()?.transcription;
+            (!stated.is_empty()).then(|| (id.agent.to_string(), stated.clone()))
+        };
         FleetRoutes {
             allowance: Some(allowance(fleet.models.tokens_per_day, fleet.models.quota, || {
                 elsewhere(None)
@@ -116,6 +120,7 @@ impl Exchange<'_> {
                 .then(|| self.leader.meters.reserved_elsewhere(self.node(), &fleet.name)),
             agents: agents.iter().map(of_agent).collect(),
             bots: agents.iter().filter_map(of_bot).collect(),
+            transcribers: agents.iter().filter_map(of_transcriber).collect(),
             ..routes_with_keys(state, fleet, &self.leader.secrets.sealing)
         }
     }
