@@ -13,12 +13,11 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::{Code, Status};
 
-use super::leader_link::{LeaderLink, PROOF_PAUSE};
+use super::leader_link::LeaderLink;
 
 /// Age of the proof that its state is current, beyond which a voter refuses grants, because it may
-/// have missed a revocation. Grants work for 60 s without a leader, and the last proof may be one
-/// pause older than that.
-const PROOF_AGE_MAX: Duration = Duration::from_secs(60).saturating_add(PROOF_PAUSE);
+/// have missed a revocation.
+const PROOF_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The way back in that every refusal of a credential names.
 pub(super) const WAY_BACK: &str = "ask an admin for a new grant; root on a voter can make one with \

@@ -32,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Pause between two proofs that a voter's state is current. A proof costs the leader one call and
 /// at most one round of heartbeats.
-pub(super) const PROOF_PAUSE: Duration = Duration::from_secs(1);
+const PROOF_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time for which further connections of a caller to an agent share one entry of the audit. A
 /// browser opens dozens of connections for one page.

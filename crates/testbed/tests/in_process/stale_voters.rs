@@ -15,10 +15,10 @@ use tonic::{Request, Streaming, client::Grpc};
 use tonic_prost::ProstCodec;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Time without a leader in which tokens still work, less the time of a call.
-const WORKS: Duration = Duration::from_millis(59_600);
+/// Time without a leader in which tokens still work: the last proof may be a second older.
+const WORKS: Duration = Duration::from_millis(58_600);
 /// Time without a leader after which no token works.
-const REFUSED: Duration = Duration::from_secs(61);
+const REFUSED: Duration = Duration::from_millis(60_010);
 
 async fn grant(scene: &Scene, leader: usize) -> String {
     let role: i32 = GrantRole::Admin.into();
