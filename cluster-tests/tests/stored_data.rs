@@ -14,6 +14,7 @@ use crate::{
 
 mod fifth_release;
 mod fourth_release;
+mod sixth_release;
 
 /// Fields of an agent that follow from its process, which the power cut ended.
 const OF_THE_PROCESS: [&str; 3] = ["pid", "starts", "stateMessage"];
@@ -250,11 +251,16 @@ fn text_of(stored: &TempDir, file: &str) -> String {
 
 /// Starts daemons whose calendar is five minutes after `made-at.txt`, so that nothing has expired.
 fn start_at_stored_time(cluster: &mut Cluster, stored: &TempDir, hosts: &[u32]) {
+    start_later_by(300, cluster, stored, hosts);
+}
+
+/// Starts daemons whose calendar is `seconds` after `made-at.txt`.
+fn start_later_by(seconds: i64, cluster: &mut Cluster, stored: &TempDir, hosts: &[u32]) {
     let made_at: i64 = text_of(stored, "made-at.txt").parse().unwrap();
     let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
     let library = stored.path().join("earlier-clock.so");
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", &format!("-DSECONDS_BACK={}", now - made_at - 300)]);
+    compiler.args(["-shared", "-fPIC", &format!("-DSECONDS_BACK={}", now - made_at - seconds)]);
     compiler.arg(checkout("cluster-tests/fixtures/earlier-clock.c")).arg("-o").arg(&library);
     assert!(compiler.status().unwrap().success(), "{compiler:?}");
     for &number in hosts {

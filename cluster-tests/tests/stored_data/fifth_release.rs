@@ -18,24 +18,33 @@ use crate::{
     overview::{Running, at_switch},
 };
 
-const BOT: &str = "kept/host";
+pub const BOT: &str = "kept/host";
 
-/// Unpacks the archive, and puts its loose files where the earlier archives have them.
-fn stored() -> TempDir {
-    let stored = unpacked("data-2667f8a.tar.xz");
-    for file in fs::read_dir(stored.path().join("kept-2667f8a")).unwrap().flatten() {
+/// Unpacks the archive of a commit, and puts its loose files where the earlier archives have them.
+pub fn stored_by(commit: &str) -> TempDir {
+    let stored = unpacked(&format!("data-{commit}.tar.xz"));
+    for file in fs::read_dir(stored.path().join(format!("kept-{commit}"))).unwrap().flatten() {
         fs::rename(file.path(), stored.path().join(file.file_name())).unwrap();
     }
     stored
 }
 
-fn services(cluster: &Cluster, path: &str) -> String {
+fn stored() -> TempDir {
+    stored_by("2667f8a")
+}
+
+pub fn services(cluster: &Cluster, path: &str) -> String {
     at_switch(cluster, &["curl", "-s", "--noproxy", "*", &format!("10.86.0.254:8098/{path}")])
 }
 
 /// Gives all hosts nanobot, and starts the services that the stored agents call.
 fn prepare(cluster: &Cluster) -> Running {
-    let settings = nanobots::install(cluster).unwrap();
+    prepare_with(cluster, "")
+}
+
+/// As [`prepare`], with further tables in the settings of each host.
+pub fn prepare_with(cluster: &Cluster, tables: &str) -> Running {
+    let settings = nanobots::install(cluster).unwrap() + tables;
     cluster.hosts.iter().for_each(|host| cluster.configure(host.number, &settings));
     let script = checkout("cluster-tests/agents/kept-services.mjs");
     let running = Running(cluster.spawn_at_switch("node", &[script.to_str().unwrap()]));
@@ -43,7 +52,7 @@ fn prepare(cluster: &Cluster) -> Running {
     running
 }
 
-fn await_text(cluster: &Cluster, text: &str) {
+pub fn await_text(cluster: &Cluster, text: &str) {
     let end = Instant::now() + Duration::from_secs(180);
     while !services(cluster, "texts").contains(text) {
         assert!(
@@ -65,11 +74,15 @@ fn assert_waiting_guests_are_answered(cluster: &Cluster) {
     await_text(cluster, "15: new persona2 skill1 tea15");
 }
 
-fn assert_guests_keep_their_state(cluster: &Cluster, stored: &TempDir) {
+pub fn assert_same_conversations(cluster: &Cluster, stored: &TempDir) {
     let export = cluster.ok(&["conversation", "export", BOT, "-o", "csv"]);
     for line in text_of(stored, "conversations.csv").lines() {
         assert!(export.contains(line), "{line} is not in {export}");
     }
+}
+
+fn assert_guests_keep_their_state(cluster: &Cluster, stored: &TempDir) {
+    assert_same_conversations(cluster, stored);
     // The first three guests are blocked, taken over and not admitted.
     for guest in [12, 13, 22, 11, 16, 17, 21] {
         services(cluster, &format!("write?from={guest}&text=TEA9"));

@@ -91,15 +91,15 @@ fn assert_routes(cluster: &Cluster, stored: &TempDir) {
     assert!(calls.contains("/v1/chat/completions authorization: Bearer refused"), "{calls}");
 }
 
-/// Gives n1 a public listener with the HTTP API.
-fn configure_listener(cluster: &Cluster) {
+/// Makes a certificate for n1, and returns the settings of a public listener with the HTTP API.
+pub fn listener_settings(cluster: &Cluster) -> String {
     let made = rcgen::generate_simple_self_signed(["10.86.0.1".into()]).unwrap();
     let certificate = cluster.shared().join("certificate.pem");
     let key = cluster.shared().join("key.pem");
     fs::write(&certificate, made.cert.pem()).unwrap();
     fs::write(&key, made.signing_key.serialize_pem()).unwrap();
     let files = format!("certificate = {certificate:?}\nkey = {key:?}\n");
-    cluster.configure(1, &format!("[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n{files}"));
+    format!("[webhooks]\naddress = \"0.0.0.0:8443\"\napi = true\n{files}")
 }
 
 /// Checks that the id of the stored response still leads to the session of that response.
@@ -138,7 +138,7 @@ fn assert_secret(cluster: &Cluster) {
 fn data_is_opened_whole() {
     let stored = unpacked(ARCHIVE);
     let mut cluster = hosts_with(&stored);
-    configure_listener(&cluster);
+    cluster.configure(1, &listener_settings(&cluster));
     start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
     cluster.wait_active(3);
     // Only the behaviours that 0.5.0 reversed are on.
