@@ -55,6 +55,16 @@ fn check_code(path: &Path, text: &str, wrong: &mut Vec<String>) {
     }
 }
 
+/// The large crates, whose many tasks would each compile tokio's task machinery again.
+const WITH_BOXED_TASKS: [&str; 7] = ["api", "cli", "control", "host", "ingress", "page", "server"];
+
+fn check_spawns(path: &Path, text: &str, wrong: &mut Vec<String>) {
+    let is_large = |name: &&str| path.starts_with(Path::new("crates").join(name));
+    if WITH_BOXED_TASKS.iter().any(is_large) && text.contains("tokio::spawn(") {
+        wrong.push(format!("{}: use fleet_runtime::spawn, not tokio::spawn", path.display()));
+    }
+}
+
 /// Words that begin no comment, because the sentence that follows hides its subject.
 const OPENINGS: [&str; 3] = ["Of", "Who", "What"];
 
@@ -128,6 +138,7 @@ pub fn check(root: &Path) -> Result<()> {
             Some("rs") => {
                 let text = fs::read_to_string(root.join(path))?;
                 check_code(path, &text, &mut wrong);
+                check_spawns(path, &text, &mut wrong);
                 check_comments(path, &text, &mut wrong);
             }
             // Scripts have no ending.
