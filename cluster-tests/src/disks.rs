@@ -30,6 +30,7 @@ pub fn keep_files_in_memory() {
 /// Chaos, benchmarks and the gate's lone tests stay on the machine's disk by default.
 pub(crate) fn isolate(folder: &Path) {
     if IS_IN_MEMORY.load(Ordering::Relaxed)
+        || env::var_os("FLEET_TESTS_SIDE_BY_SIDE").is_some()
         || env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "alone")
     {
         sh(&format!("mount -t tmpfs -o size=16G,mode=755 tmpfs {}", folder.display()));

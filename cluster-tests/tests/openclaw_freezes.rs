@@ -1,6 +1,6 @@
 //! The clients of WhatsApp, Slack and Discord keep their connections through the worst freezes.
 //!
-//! `FLEET_OPENCLAW` names the installation with these clients, which `scripts/test` makes.
+//! `FLEET_OPENCLAW` names the installation with these clients, which `scripts/test --all` makes.
 #![allow(clippy::unwrap_used, reason = "a test may")]
 
 use std::{
@@ -20,7 +20,8 @@ const FREEZING: Duration = Duration::from_secs(42);
 
 /// Starts the server or the clients, which end with their input.
 fn start(args: &[&str]) -> Child {
-    let installation = env::var("FLEET_OPENCLAW").expect("FLEET_OPENCLAW: run `scripts/test`");
+    let installation =
+        env::var("FLEET_OPENCLAW").expect("FLEET_OPENCLAW: run `scripts/test --all`");
     let mut node = Command::new(format!("{installation}/node"));
     node.arg(checkout("cluster-tests/agents/quiet_channels.mjs")).arg(installation).args(args);
     node.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()

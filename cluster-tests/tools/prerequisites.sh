@@ -49,15 +49,20 @@ check_linters() {
   report_lacks
 }
 
-check_kernel() {
+# Checks what each cluster needs.
+check_basics() {
+  require "Rust $rust_wanted or newer (found: ${rust_found:-none}): install https://rustup.rs" \
+    is_at_least "$rust_wanted" "$rust_found"
+  require "a second processor core" test "$(nproc)" -ge 2
+  require "Python 3.11 or newer as python3" is_at_least 3.11 "$(python3 --version | cut -d ' ' -f 2)"
+  require "Node.js 18.18 or newer" is_at_least v18.18 "$(node --version)"
+  require "$later_run_gib GiB of free space in /var/tmp" has_free_gib $later_run_gib /var/tmp
   require "namespaces with bridges and veth: use a machine or a virtual machine, not a container" \
     unshare --net --mount --pid --fork sh -ec 'ip link add br0 type bridge; ip link add v0 type veth peer name v1'
   require "writable control groups of version 2: mount cgroup2 below /sys/fs/cgroup" can_make_group
   require "real-time priority: allow it for this control group" chrt --fifo 1 true
   require "ext4 on loop devices: run modprobe loop" can_mount ext4
   require "XFS on loop devices: run modprobe -a loop xfs" can_mount xfs
-  require "swap files in /var/tmp: put that folder on ext4 or XFS" \
-    with_file "fallocate -l 1M \$0; mkswap \$0; swapon \$0; swapoff \$0"
 }
 
 # Installs packages, and ends the script if the machine still lacks anything: check_prerequisites MODE RELEASE...
@@ -66,16 +71,12 @@ check_prerequisites() {
   scripts/setup --packages
   # Only a killed run leaves a quickstart in the build tree.
   [ ! -d .quickstart/nodes ] || scripts/quickstart down
-  require "Rust $rust_wanted or newer (found: ${rust_found:-none}): install https://rustup.rs" \
-    is_at_least "$rust_wanted" "$rust_found"
-  check_kernel
-  require "a second processor core" test "$(nproc)" -ge 2
-  require "Python 3.11 or newer as python3" is_at_least 3.11 "$(python3 --version | cut -d ' ' -f 2)"
-  require "Node.js 18.18 or newer" is_at_least v18.18 "$(node --version)"
+  check_basics
+  require "swap files in /var/tmp: put that folder on ext4 or XFS" \
+    with_file "fallocate -l 1M \$0; mkswap \$0; swapon \$0; swapoff \$0"
   mkdir -p "$build"
   [ ! -e "$build/debug/fleet-cluster" ] || gib=$later_run_gib
   require "$gib GiB of free space in $build: make room, or set FLEET_BUILD_DIR" has_free_gib $gib "$build"
-  require "$later_run_gib GiB of free space in /var/tmp" has_free_gib $later_run_gib /var/tmp
   for commit in "${@:2}"; do
     [ -d "$build/releases/$commit" ] ||
       require "commit $commit for the upgrade test: run git fetch --unshallow" git cat-file -e "$commit^{commit}"

@@ -1,4 +1,7 @@
-"""Prints the times of a test run from its folder of reports: test-report.py FOLDER."""
+"""Prints the times and the count of a test run from its folder of reports: test-report.py FOLDER.
+
+With `--compare FILE` after the folder, it only compares the tests' processor time with the last line of FILE.
+"""
 
 import sys
 from itertools import pairwise
@@ -6,6 +9,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 DEAREST_SHOWN: int = 10
+# Runs of one commit differ by less than this factor.
+TOLERATED_GROWTH: float = 1.2
 
 
 class Mark(NamedTuple):
@@ -29,8 +34,12 @@ def print_phases(file: Path) -> None:
     print_row("total", marks[0], marks[-1])
 
 
+def read_rows(file: Path) -> list[list[str]]:
+    return [line.split("\t") for line in file.read_text().splitlines()] if file.exists() else []
+
+
 def print_dearest(file: Path) -> None:
-    rows: list[list[str]] = [line.split("\t") for line in file.read_text().splitlines()] if file.exists() else []
+    rows: list[list[str]] = read_rows(file)
     times: list[tuple[float, float, str]] = [
         (float(processor), float(wall), name) for name, result, wall, processor in rows if result != "unfinished"
     ]
@@ -40,6 +49,32 @@ def print_dearest(file: Path) -> None:
         print(f"{processor:>7.1f} s{wall:>7.1f} s  {name}")
 
 
+def print_count(file: Path) -> None:
+    """Counts each test that has begun and not passed as failed, because a killed test leaves no result."""
+    results: list[str] = [result for _, result, _, _ in read_rows(file)]
+    passed: int = results.count("passed")
+    if results:
+        print(f"\n{passed} passed, {results.count('unfinished') - passed} failed")
+
+
+def compare(file: Path, record: Path) -> None:
+    """Only warns, because a slower machine must not fail a change."""
+    used: float = sum(float(processor) for _, _, _, processor in read_rows(file))
+    recorded: int = int(record.read_text().splitlines()[-1])
+    if used == 0:
+        print("warning: the tests' processor time is unknown, because the kernel has no perf events", file=sys.stderr)
+        return
+    print(f"the tests took {used:.0f} processor seconds; {record} has {recorded} ({used / recorded:.2f} times)")
+    if used >= recorded * TOLERATED_GROWTH:
+        advice: str = f"make the dearest tests cheaper, or write the new sum into {record}"
+        print(f"warning: the tests took at least a fifth more than recorded: {advice}", file=sys.stderr)
+
+
 if __name__ == "__main__":
-    print_phases(Path(sys.argv[1]) / "phases.tsv")
-    print_dearest(Path(sys.argv[1]) / "tests.tsv")
+    folder: Path = Path(sys.argv[1])
+    if sys.argv[2:3] == ["--compare"]:
+        compare(folder / "tests.tsv", Path(sys.argv[3]))
+    else:
+        print_phases(folder / "phases.tsv")
+        print_dearest(folder / "tests.tsv")
+        print_count(folder / "tests.tsv")

@@ -70,6 +70,20 @@ programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner fleet-k
 # Returns whether a folder should have a program: has_program FOLDER PROGRAM. Earlier releases lack the last two.
 has_program() { [[ $2 != fleet-runner && $2 != fleet-knowledge ]] || [ -e "$1/$2" ]; }
 
+# Runs cargo on the build that the quickstart and plain scripts/test share: quick_cargo COMMAND OPTION...
+#
+# Cargo chooses the features of each crate by the named packages. Both scripts name the same packages,
+# so that the tests compile no library again.
+quick_cargo() {
+  cargo "$1" --locked --profile quick --manifest-path "$root/Cargo.toml" \
+    --package={cluster-tests,fleet-{cluster,guard,init,process,runner,knowledge}} \
+    --package=fleet-{types,core,supervision,text,sim,raft,testbed} \
+    --no-default-features --features fleet-cluster/server,fleet-mutants/planted,fleet-sim/planted "${@:2}"
+}
+
+# With `--examples`, the dependencies get the features that the tests need. No example is compiled.
+build_quick_programs() { quick_cargo build --examples "${programs[@]/#/--bin=}"; }
+
 # Builds the programs, unless FLEET_BIN_DIR or an unpacked archive holds them: build_programs [PROFILE].
 #
 # Sets `built` to the folder that they are in.
@@ -80,10 +94,12 @@ build_programs() {
   [ -z "${FLEET_BIN_DIR:-}" ] || die "FLEET_BIN_DIR is $FLEET_BIN_DIR, which has no fleet-cluster: correct or unset it"
   need_build_tools
   say "building fleet-cluster"
-  local features=()
-  [ "$profile" != quick ] || features=(--no-default-features --features fleet-cluster/server)
-  cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
-    -p fleet-init -p fleet-process -p fleet-runner -p fleet-knowledge "${features[@]}"
+  if [ "$profile" = quick ]; then
+    build_quick_programs
+  else
+    cargo build --locked --profile "$profile" --manifest-path "$root/Cargo.toml" -p fleet-cluster -p fleet-guard \
+      -p fleet-init -p fleet-process -p fleet-runner -p fleet-knowledge
+  fi
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
 }
 

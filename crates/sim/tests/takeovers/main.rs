@@ -204,16 +204,19 @@ mod long {
     use super::{COMMANDS, SLOW_REPORTS, Search, check};
 
     #[test]
+    #[ignore = "slow: cargo xtask test --long"]
     fn takeovers_hold_while_all_nodes_are_slow() {
         check(Search { slow_nodes: &[&[0, 1, 2]], ..SLOW_REPORTS });
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask test --long"]
     fn takeovers_hold_with_a_command_and_slow_reports() {
         check(Search { commands: 1, ..SLOW_REPORTS });
     }
 
     #[test]
+    #[ignore = "slow: cargo xtask test --long"]
     fn takeovers_hold_with_two_commands() {
         check(Search { commands: 2, ..COMMANDS });
     }
