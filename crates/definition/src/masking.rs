@@ -33,6 +33,8 @@ const WITHHELD: &str = "(hidden, because the node lacks the secrets to mask)";
 const SECRET_BYTES_MIN: usize = 6;
 /// Length of the shortest field that is masked as a word of its own, in bytes.
 const WORD_BYTES_MIN: usize = 2;
+/// Length of the shortest piece of a field that is masked as a word of letters and digits, in bytes.
+const PIECE_BYTES_MIN: usize = 4;
 /// Length of a block of [`Runs::Blocks`]. Eight hexadecimal digits take billions of guesses.
 const BLOCK_BYTES: usize = 8;
 const BASE64_DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
@@ -92,6 +94,7 @@ fn spellings(secret: &str) -> Vec<String> {
     all.extend([
         json.encode_utf16().map(in_ascii).collect(),
         literal.replace('\'', "\\'"),
+        secret.as_bytes().escape_ascii().to_string(),
         url.replace("%2F", "/"),
         url.replace("%20", "+"),
         url,
@@ -141,7 +144,10 @@ impl Runs {
     fn of(self, field: &str) -> impl Iterator<Item = u64> {
         let step: usize = if matches!(self, Self::All) { 1 } else { BLOCK_BYTES };
         let all = field.as_bytes().windows(self.length());
-        all.clone().step_by(step).chain(all.rev().take(1)).map(packed)
+        // A short password may be a piece of a field, as in `-pH7k2`.
+        let short = (PIECE_BYTES_MIN..SECRET_BYTES_MIN).filter(move |_| matches!(self, Self::All));
+        let short = short.flat_map(move |length| field.as_bytes().windows(length));
+        all.clone().step_by(step).chain(all.rev().take(1)).chain(short).map(packed)
     }
 }
 
@@ -196,6 +202,15 @@ impl Masks {
         }
     }
 
+    /// Returns whether a word is a short field, or a short piece that is no plain word or number.
+    fn is_short_secret(&self, word: &str) -> bool {
+        let is_piece: bool = word.len() < SECRET_BYTES_MIN
+            && word.contains(char::is_alphabetic)
+            && word.contains(char::is_numeric)
+            && self.runs.contains(&packed(word.as_bytes()));
+        is_piece || self.words.contains(word)
+    }
+
     /// Returns for each byte of `text` whether the byte must be masked.
     fn hidden_bytes(&self, text: &str) -> Vec<bool> {
         let mut lengths: Vec<usize> = self.finder.lengths(text.as_bytes()).collect();
@@ -213,7 +228,7 @@ impl Masks {
         }
         // The rest of a word may be the rest of a field that a program has cut off.
         for word in words(text) {
-            if hidden[word.clone()].contains(&true) || self.words.contains(&text[word.clone()]) {
+            if hidden[word.clone()].contains(&true) || self.is_short_secret(&text[word.clone()]) {
                 hidden[word].fill(true);
             }
         }
@@ -334,6 +349,12 @@ mod tests {
             ("host=h password=x7!K", "wrong password x7!K", "wrong password ***"),
             (json, "password aä\"b, pin 4711, p!w", "password ***, pin ***, ***"),
             (r#"{"auth": "Ym9iOnNlc2FtZQ=="}"#, "bob has sesame", "*** has ***"),
+            ("Basic Ym9iOnNlc2FtZQ==", "bob has sesame", "*** has ***"),
+            ("//r.example/:_auth=Ym9iOnNlc2FtZQ==\nfund=0", "bad sesame", "bad ***"),
+            ("s://u:pw@h/d?connect_timeout=10", "connection timeout", "connection timeout"),
+            ("s://u:?sesame=1@h/d", "bad sesame", "bad ***"),
+            ("UID=sa;PWD={k9Xw2}; -pH7k2", "bad k9Xw2 or H7k2", "bad *** or ***"),
+            ("s://u:Käß9@h", r"b'K\xc3\xa4\xc3\x9f9'", "b'***'"),
             ("pässwörter", r"p\u00e4ssw\u00f6rter", "***"),
             ("abc", "abc is not abcd", "*** is not abcd"),
         ] {

@@ -1,6 +1,6 @@
 //! Takes a secret apart as programs do, and splits a program's output into words.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use serde_json::Value;
 
@@ -25,6 +25,14 @@ pub(super) struct Parts {
 /// Returns whether a text can be the name of a setting. Errors would be unreadable without names.
 fn is_name(text: &str) -> bool {
     text.len() < KEY_BYTES_MIN && text.chars().all(|it| it.is_ascii_alphabetic() || it == '_')
+}
+
+/// Returns the place of the `?` with which the query begins, if `value` is one URL.
+fn query_start(value: &str) -> Option<usize> {
+    let at: usize = value.find('?')?;
+    // A password may contain a `?`, but then the `@` before the host follows.
+    let is_last_part: bool = !value[at..].trim_end().contains(|it| it == '@' || it <= ' ');
+    (value[..at].contains("://") && is_last_part).then_some(at)
 }
 
 fn percent_decoded(text: &str) -> Option<String> {
@@ -73,16 +81,20 @@ impl Parts {
         if let Ok(json @ (Value::Object(_) | Value::Array(_))) = serde_json::from_str(value) {
             return self.add_json(&json, layer + 1);
         }
-        if let Some(decoded) = base64_decoded(value) {
-            self.add(&decoded, layer + 1);
-        }
         let is_separator = |it: char| it.is_whitespace() || SEPARATORS.contains(it);
+        // Base64 may fill the whole value, in several lines, or only a piece, as after `Basic`.
+        let pieces = value.split(|it: char| it != '/' && is_separator(it));
+        let decoded: BTreeSet<String> = pieces.chain([value]).filter_map(base64_decoded).collect();
+        decoded.iter().for_each(|text| self.add(text, layer + 1));
+        let query: usize = query_start(value).unwrap_or(value.len());
         let mut end: usize = 0;
         for piece in value.split_inclusive(is_separator) {
             let field: &str = piece.trim_end_matches(is_separator);
             let rest: &str = &value[end + field.len()..];
+            let is_option: bool = end > query && value[..end].ends_with(['?', '&']);
             end += piece.len();
-            let is_label: bool = rest.starts_with('=') && is_name(field) && is_secret_name(field);
+            let is_label: bool =
+                rest.starts_with('=') && is_name(field) && (is_option || is_secret_name(field));
             if field.is_empty() || is_label || rest.starts_with("://") {
                 continue;
             }
