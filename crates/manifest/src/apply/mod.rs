@@ -190,9 +190,6 @@ impl Run<'_> {
             self.drop_overtaken(&mut now, |it| {
                 it.parts_revision.unwrap_or(it.since_revision) > planned_at
             });
-            // Another manifest may have changed a setting that the agents of this one take over.
-            let mut shared = now.by_fleet.iter().filter(|(_, it)| it.since_revision > planned_at);
-            return Ok(!shared.any(|(name, _)| self.applied.was_edited(name)));
         }
         Ok(is_final)
     }

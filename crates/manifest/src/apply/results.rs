@@ -49,11 +49,6 @@ impl Applied {
         self.fleets.is_empty()
     }
 
-    /// Returns whether a fleet has failed only because its definitions changed during the waits.
-    pub(super) fn was_edited(&self, fleet: &str) -> bool {
-        matches!(self.fleets.get(fleet), Some(Err(it)) if it.reason == "EDITED_MEANWHILE")
-    }
-
     pub(super) fn note_overtaken(&mut self, fleet: String) {
         let name = fleet.parse().expect("only valid names have claims");
         let status = from_rejection(&Rejection::Fleet(name, FleetRejection::Overtaken));

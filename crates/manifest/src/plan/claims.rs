@@ -63,9 +63,16 @@ fn parts_of(contents: &Contents, count_max: usize) -> Option<StatedParts> {
     let mut parts = vec![(digest(["fleet"]), 0)];
     let json = serde_json::to_value(entry).ok()?;
     for key in keys {
-        // The value of `files` may only name the files.
-        let value = if key == "files" { contents.of_fleet.clone() } else { json[key].to_string() };
-        parts.push((digest(["setting", key]), digest([value])));
+        let (subject, value) = match key {
+            // The value of `files` may only name the files.
+            "files" => (key, contents.of_fleet.clone()),
+            // Either key replaces both.
+            "network" | "allowed_hosts" => {
+                ("network", format!("{} {}", json["network"], json["allowed_hosts"]))
+            }
+            _ => (key, json[key].to_string()),
+        };
+        parts.push((digest(["setting", subject]), digest([value])));
     }
     for (id, meaning) in agents_of(contents) {
         parts.push((digest(["agent", id.as_str()]), digest(meaning)));

@@ -4488,6 +4488,9 @@ pub struct ClaimedPart {
     /// Revision of the claim that brought this value.
     #[prost(uint64, tag = "3")]
     pub since: u64,
+    /// Revision of the latest claim that has stated this value.
+    #[prost(uint64, tag = "4")]
+    pub stated: u64,
 }
 impl ::prost::Name for ClaimedPart {
     const NAME: &'static str = "ClaimedPart";
@@ -6563,7 +6566,7 @@ pub struct WantedClaim {
     /// The revision before the comparison.
     #[prost(uint64, tag = "3")]
     pub compared_at: u64,
-    /// The parts that the manifest states, without `since`; none for the whole fleet. Since rules 13.
+    /// The parts that the manifest states, without revisions; none for the whole fleet. Since rules 13.
     #[prost(message, repeated, tag = "4")]
     pub parts: ::prost::alloc::vec::Vec<ClaimedPart>,
 }

@@ -26,7 +26,7 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
     };
     let claim =
         Claim { digest: 7, since: Revision(8), written: Revision(9), group: 6, ..Claim::default() };
-    let parts = [(1, ClaimedPart { value: 2, since: Revision(5) })].into();
+    let parts = [(1, ClaimedPart { value: 2, since: Revision(5), stated: Revision(8) })].into();
     let with_parts = Tenancy {
         claim: Claim { parts, whole_since: Revision(4), ..claim.clone() },
         ..Tenancy::new(agent().fleet)

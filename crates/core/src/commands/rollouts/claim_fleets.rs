@@ -54,20 +54,24 @@ impl Claim {
 
     /// Returns the revision at which one of the wanted parts last got another value.
     pub fn parts_since(&self, wanted: &WantedClaim) -> Revision {
-        self.latest(wanted, |_, _| true)
+        self.latest(wanted, |part, _| Some(part.since))
     }
 
     /// Returns the revision of the latest claim or deletion that contradicts the wanted parts.
     pub fn rival_since(&self, wanted: &WantedClaim) -> Revision {
-        self.latest(wanted, |part, value| part.value != value)
+        self.latest(wanted, |part, value| (part.value != value).then_some(part.stated))
     }
 
-    fn latest(&self, wanted: &WantedClaim, counts: fn(&ClaimedPart, u64) -> bool) -> Revision {
+    fn latest(
+        &self,
+        wanted: &WantedClaim,
+        revision_of: fn(&ClaimedPart, u64) -> Option<Revision>,
+    ) -> Revision {
         if self.parts.is_empty() || wanted.parts.is_empty() {
             return self.since;
         }
         let since = |(subject, value): (&u64, &u64)| match self.parts.get(subject) {
-            Some(part) => counts(part, *value).then_some(part.since),
+            Some(part) => revision_of(part, *value),
             None => Some(self.whole_since),
         };
         wanted.parts.iter().filter_map(since).max().unwrap_or_default()
@@ -83,9 +87,10 @@ impl Claim {
         new.parts.clone_from(&self.parts);
         new.whole_since = if self.parts.is_empty() { self.since } else { self.whole_since };
         for (&subject, &value) in &wanted.parts {
-            if self.parts.get(&subject).is_none_or(|it| it.value != value) {
-                new.parts.insert(subject, ClaimedPart { value, since });
-            }
+            let same = self.parts.get(&subject).filter(|it| it.value == value);
+            let part =
+                ClaimedPart { value, since: same.map_or(since, |it| it.since), stated: since };
+            new.parts.insert(subject, part);
         }
         if new.parts.len() > CLAIM_PARTS_MAX {
             // A forgotten part may have had any value, so it must count as claimed just now.
@@ -242,5 +247,8 @@ mod tests {
         assert_eq!(fate_of_first(&[&pruning, &first]), [2, 2]);
         assert_eq!(fate_of_first(&[&first, &wanted(1, []), &first, &beside]), [0, 1]);
         assert_eq!(fate_of_first(&[&first, &large]), [2, 2]);
+        // A manifest that states a value again contradicts as much as the one that brought it.
+        let restating = wanted(5, [(2, 2), (3, 1)]);
+        assert_eq!(fate_of_first(&[&first, &other_value, &restating]), [3, 2]);
     }
 }

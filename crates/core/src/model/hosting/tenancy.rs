@@ -55,6 +55,8 @@ pub struct ClaimedPart {
     pub value: u64,
     /// Revision of the claim that brought this value.
     pub since: Revision,
+    /// Revision of the latest claim that has stated this value.
+    pub stated: Revision,
 }
 
 /// The record of a name whose fleet has had bounds, or was applied, suspended, deleted or purged.

@@ -85,6 +85,7 @@ fn put_claim(claim: &Claim) -> wire::Claim {
         subject: *subject,
         value: part.value,
         since: part.since.0,
+        stated: part.stated.0,
     };
     wire::Claim {
         digest: claim.digest,
@@ -98,7 +99,10 @@ fn put_claim(claim: &Claim) -> wire::Claim {
 
 fn get_claim(claim: &wire::Claim) -> Claim {
     let get = |it: &wire::ClaimedPart| {
-        (it.subject, ClaimedPart { value: it.value, since: Revision(it.since) })
+        (
+            it.subject,
+            ClaimedPart { value: it.value, since: Revision(it.since), stated: Revision(it.stated) },
+        )
     };
     Claim {
         digest: claim.digest,
@@ -186,7 +190,11 @@ pub(super) fn get_confirm(confirm: &wire::ConfirmFleetPurged) -> Result<ConfirmF
 }
 
 pub(super) fn put_claims(command: &ClaimFleets) -> wire::ClaimFleets {
-    let part = |(&subject, &value): (&u64, &u64)| wire::ClaimedPart { subject, value, since: 0 };
+    let part = |(&subject, &value): (&u64, &u64)| wire::ClaimedPart {
+        subject,
+        value,
+        ..Default::default()
+    };
     let put = |it: &WantedClaim| wire::WantedClaim {
         fleet: it.fleet.to_string(),
         digest: it.digest,

@@ -5,13 +5,16 @@ use std::time::Duration;
 use fleet_client::wait::duration;
 use fleet_proto::{
     error::reason,
-    v1::{self, manifest_service_client::ManifestServiceClient},
+    v1::{
+        self, agent_service_client::AgentServiceClient,
+        manifest_service_client::ManifestServiceClient,
+    },
 };
 use fleet_testbed::run;
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::{Apply, apply, file, fleet, manifest, plan};
+use super::{Apply, apply, file, fleet, manifest, plan, refusal};
 
 fn with(agents: &str, version: u32, more: &str) -> Apply {
     manifest(&[fleet("f", agents, version, more)])
@@ -62,6 +65,38 @@ fn only_a_prune_a_reset_or_another_value_overtakes() {
             assert_eq!(error.as_ref().and_then(reason).as_deref(), expected, "{later:?} {error:?}");
             assert!(!plan(bed, later).await.has_changes);
         }
+    });
+}
+
+#[test]
+fn a_later_list_of_hosts_overtakes_an_open_network() {
+    run(async |bed| {
+        let slow = Apply { trial: duration(20), ..with("a", 1, "network: all,") };
+        let later = with("b", 1, "allowed_hosts: [example.com],");
+        apply(bed, file("a", 3)).await.unwrap();
+        let other = async {
+            sleep(Duration::from_secs(5)).await;
+            apply(bed, later.clone()).await.unwrap();
+        };
+        assert_eq!(tokio::join!(refusal(bed, slow), other).0, "APPLY_OVERTAKEN");
+        assert!(!plan(bed, later).await.has_changes);
+    });
+}
+
+#[test]
+fn another_file_does_not_make_a_waiting_apply_revert_an_edit_by_hand() {
+    run(async |bed| {
+        apply(bed, file("ac", 3)).await.unwrap();
+        let slow = Apply { trial: duration(20), ..file("ac", 1) };
+        let others = async {
+            sleep(Duration::from_secs(5)).await;
+            apply(bed, file("b", 1)).await.unwrap();
+            let request =
+                v1::DeleteAgentRequest { name: "fleets/f/agents/c".into(), ..Default::default() };
+            AgentServiceClient::new(bed.admin()).delete_agent(request).await.unwrap();
+        };
+        assert_eq!(tokio::join!(refusal(bed, slow), others).0, "EDITED_MEANWHILE");
+        assert!(plan(bed, file("c", 1)).await.has_changes);
     });
 }
 
