@@ -6,7 +6,7 @@ use fleet_client::wait::duration;
 use fleet_proto::{
     error::reason,
     v1::{
-        self, agent_service_client::AgentServiceClient,
+        self, change_service_client::ChangeServiceClient,
         manifest_service_client::ManifestServiceClient,
     },
 };
@@ -86,17 +86,19 @@ fn a_later_list_of_hosts_overtakes_an_open_network() {
 #[test]
 fn another_file_does_not_make_a_waiting_apply_revert_an_edit_by_hand() {
     run(async |bed| {
-        apply(bed, file("ac", 3)).await.unwrap();
-        let slow = Apply { trial: duration(20), ..file("ac", 1) };
+        let own = |version| manifest(&[fleet("f", "ac", version, "contact: x,")]);
+        apply(bed, own(3)).await.unwrap();
+        let slow = Apply { trial: duration(20), ..own(1) };
         let others = async {
             sleep(Duration::from_secs(5)).await;
             apply(bed, file("b", 1)).await.unwrap();
-            let request =
-                v1::DeleteAgentRequest { name: "fleets/f/agents/c".into(), ..Default::default() };
-            AgentServiceClient::new(bed.admin()).delete_agent(request).await.unwrap();
+            let fleet =
+                v1::Fleet { name: "fleets/f".into(), contact: "y".into(), ..Default::default() };
+            let request = v1::UpdateFleetRequest { fleet: Some(fleet), ..Default::default() };
+            ChangeServiceClient::new(bed.admin()).update_fleet(request).await.unwrap();
         };
         assert_eq!(tokio::join!(refusal(bed, slow), others).0, "EDITED_MEANWHILE");
-        assert!(plan(bed, file("c", 1)).await.has_changes);
+        assert!(plan(bed, own(1)).await.has_changes);
     });
 }
 
