@@ -99,6 +99,7 @@ mod voters;
 mod waits;
 mod web_channels;
 mod webhooks;
+mod whole_copies;
 
 use std::fs;
 

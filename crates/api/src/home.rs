@@ -94,10 +94,13 @@ impl Api {
             bytes: found.report.bytes,
             problem: found.report.problem.clone(),
             left_out: found.report.left_out.clone(),
+            is_listed: fleet_control::leader::homes::copies::is_listed(agent, found.node),
         };
         shown.home_copies = copies.filter(is_shown).map(copy).collect();
         shown.home_copies.sort_by_key(|copy| copy.age_ms);
         shown.uncopied_answers = self.copies.uncopied_of(agent);
+        shown.newer_home_node =
+            agent.writes().newer_on.map(|it| node_name(state, it)).unwrap_or_default();
         crate::replacement::show(state, agent, shown);
         if !waits_for_home(agent) {
             return;
@@ -337,13 +340,14 @@ impl HomeService for Api {
     ) -> Result<Response<v1::DismissLossResponse>, Status> {
         let request = request.into_inner();
         let id = resource::parse_agent("name", &request.name)?;
-        let look = |state: &State| state.agent(&id).map(|it| (it.generation, it.writes().loss));
+        let has_note = |it: &Agent| it.writes().loss.is_some() || it.writes().newer_on.is_some();
+        let look = |state: &State| state.agent(&id).map(|it| (it.generation, has_note(it)));
         let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
-        let (generation, loss) = self.read(look).await?.ok_or_else(unknown)?;
+        let (generation, had_note) = self.read(look).await?.ok_or_else(unknown)?;
         let note =
             NoteWrites { agents: vec![(id.clone(), generation)], note: WritesNote::Dismissed };
         self.change(&request.request_id, &request, Operation::NoteWrites(note)).await?;
-        let dismissed = loss.is_some() && self.raft.read(look).is_some_and(|it| it.1.is_none());
+        let dismissed = had_note && self.raft.read(look).is_some_and(|it| !it.1);
         Ok(Response::new(v1::DismissLossResponse { dismissed }))
     }
 

@@ -27,7 +27,7 @@ use tonic::{Code, Request, Response, Status};
 use crate::{
     auth::{membership::Membership, pki::Authority},
     data_dir::VoterSecrets,
-    lease::{machines::Machine, revocations::Stage, table::Leases},
+    lease::{machines::Machine, table::Leases},
     network::reachability,
     proposer::{Build, Proposer, SMALL},
 };
@@ -226,8 +226,7 @@ impl Service {
 
     /// Lets a sick node wait for its fence. A new epoch would keep its agents there.
     fn check_not_revoked(&self, raft: &Node, node: NodeId) -> Result<(), Status> {
-        let epoch = raft.read(|state| state.nodes().get(&node).map(|it| it.epoch));
-        if epoch.and_then(|epoch| self.leases.revocation(node, epoch)) != Some(Stage::Revoked) {
+        if !raft.read(|state| state.nodes().get(&node).is_some_and(|it| it.is_revoked)) {
             return Ok(());
         }
         Err(Status::unavailable("other nodes cannot call this node, so its agents move away first"))

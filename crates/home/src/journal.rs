@@ -136,6 +136,8 @@ pub(crate) fn label_after(
         bytes,
         digest: end.digest,
         is_damaged: false,
+        epoch: end.epoch,
+        round: end.round,
         origin,
         synced,
     }

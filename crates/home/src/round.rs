@@ -9,7 +9,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
+    fs::File,
+    io, thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -80,6 +81,8 @@ pub(crate) struct Reading<'a> {
     pub(crate) pass: Pass,
     /// Time for which the agent stood still.
     frozen: Duration,
+    /// The file with the number of the state that the round has read.
+    number: Option<File>,
 }
 
 /// State of one pass.
@@ -120,6 +123,7 @@ impl<'a> Reading<'a> {
             next,
             pass: Pass::default(),
             frozen: Duration::ZERO,
+            number: None,
         })
     }
 
@@ -128,14 +132,16 @@ impl<'a> Reading<'a> {
     pub(crate) fn run(mut self) -> Result<Round, SourceError> {
         self.pass(true)?;
         let changed = !self.directories.is_empty();
-        if let Some(agent) = self.agent.filter(|_| changed) {
-            self.reach_one_moment(agent)?;
+        match self.agent {
+            _ if !changed => {}
+            Some(agent) => self.reach_one_moment(agent)?,
+            None => self.take_number(),
         }
         self.send_rest()?;
         if changed {
             // Otherwise a power cut could leave HOME behind its copy, and the next round would
             // damage the copy.
-            std::mem::take(&mut self.unsynced).sync(self.tree).at(self.source.home)?;
+            self.sync().at(self.source.home)?;
         }
         self.draft.commit();
         self.tracking.finish_round(std::mem::take(&mut self.next), self.agent.is_some());
@@ -148,6 +154,21 @@ impl<'a> Reading<'a> {
             cpu: Duration::ZERO,
             changed,
             is_watched: self.tracking.is_watched(),
+        })
+    }
+
+    fn take_number(&mut self) {
+        self.number = self.source.numbering.and_then(|take| take());
+    }
+
+    /// Syncs the changes and their number at the same time, because an acknowledgement waits.
+    fn sync(&mut self) -> io::Result<()> {
+        let unsynced: Unsynced = std::mem::take(&mut self.unsynced);
+        let Some(number) = &self.number else { return unsynced.sync(self.tree) };
+        thread::scope(|scope| {
+            let beside = thread::Builder::new().spawn_scoped(scope, || number.sync_data());
+            unsynced.sync(self.tree)?;
+            beside.map_or_else(|_| number.sync_data(), |it| it.join().expect("a sync never panics"))
         })
     }
 
@@ -232,6 +253,8 @@ impl<'a> Reading<'a> {
         let passed = Frozen::new(agent).and_then(|_frozen| {
             self.outbox.hold(limit);
             self.pass(may_walk)?;
+            // So the numbers of two rounds at once have the order of their contents.
+            self.take_number();
             let expired = || SourceError::Freeze(io::Error::other("the freeze reached its limit"));
             agent.is_holding().then_some(()).ok_or_else(expired)
         });

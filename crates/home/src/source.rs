@@ -1,6 +1,6 @@
 //! Reads a HOME and finds what differs from a copy.
 
-use std::{io, num::NonZeroUsize, path::Path, time::Duration};
+use std::{fs::File, io, num::NonZeroUsize, path::Path, time::Duration};
 
 use fleet_proto::home::Change;
 use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX};
@@ -54,6 +54,9 @@ pub struct Source<'a> {
     pub reader: Abilities,
     /// Digests from earlier reads of HOME, by which a round tells damage from a change.
     pub stored: Digests,
+    /// Numbers the state at the moment that a round with changes shows, and returns the file with
+    /// the number, if the state gets one. The round syncs that file together with the HOME.
+    pub numbering: Option<&'a dyn Fn() -> Option<File>>,
 }
 
 /// Kinds of changes that not every node can apply.
@@ -196,6 +199,7 @@ impl<'a> Source<'a> {
             watcher: None,
             reader,
             stored: Digests::default(),
+            numbering: None,
         }
     }
 

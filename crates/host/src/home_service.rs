@@ -8,13 +8,17 @@
 //! 4. Remember what the copy has now. After a failure, remember what it had before.
 
 use std::{
+    cell::Cell,
+    fs::File,
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::{Duration, Instant, SystemTime},
 };
 
-use fleet_home::{Abilities, Index, Pace, Round, Source, SourceError, permission::Permission};
+use fleet_home::{
+    Abilities, Index, OpenState, Pace, Round, Source, SourceError, permission::Permission,
+};
 use fleet_proto::{
     convert::host::parse_agent,
     error::status,
@@ -24,7 +28,7 @@ use fleet_proto::{
         home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
-use fleet_types::{AgentId, NodeId, Principal, limits::HOME_AGE_MAX_S};
+use fleet_types::{AgentId, NodeId, Principal, StateNumber, limits::HOME_AGE_MAX_S};
 use prost::Message;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -131,10 +135,20 @@ fn is_current(host: &Host, reader: NodeId, copy: &RestingCopy, began: Instant) -
         host.freezer(&agent).map_or(Some(Vec::new()), |group| group.processes().ok())
     };
     let is_current = homes.serving.confirm(&question, processes);
-    if is_current {
-        homes.demands.note_applied_round(&agent, reader);
+    if let Some(number) = homes.serving.number_of(&question.copy).filter(|_| is_current) {
+        note_applied(host, &agent, reader, number);
     }
     is_current
+}
+
+/// Notes that a reader has the state with this number, if that is a state of the present HOME.
+fn note_applied(host: &Host, agent: &AgentId, reader: NodeId, number: StateNumber) {
+    let homes = host.homes();
+    if number.round > 0
+        && homes.home_label(agent).is_some_and(|it| it.generation == number.generation)
+    {
+        homes.demands.note_applied_round(&(agent.clone(), number.generation), reader);
+    }
 }
 
 fn refused(code: Code, reason: &str, message: String) -> Status {
@@ -174,7 +188,7 @@ impl Call {
             serving.downloads.lock().expect("no holder panics").get(&key).cloned();
         let path: PathBuf = path.ok_or_else(|| not_read("the restore has ended"))?;
         let round: Round =
-            self.read(&path, path.metadata().map_err(not_read)?.uid(), false, false)?;
+            self.read(&path, path.metadata().map_err(not_read)?.uid(), None, false)?;
         let end: SyncEnd = SyncEnd {
             base: rand::random_range(1..=u64::MAX),
             generation: self.start.generation,
@@ -202,14 +216,21 @@ impl Call {
             Err(_) if is_new => None,
             Err(error) => return Err(not_read(error)),
         };
+        let mut number: StateNumber = StateNumber::default();
         let round = match &open {
+            Some(open) if state == "home" => {
+                let (round, numbered) = self.read_home(open, generation, rest.is_none())?;
+                number = numbered;
+                round
+            }
             Some(open) => {
-                let is_home = state == "home";
-                self.read(open.path(), open.owner(), is_home, is_home && rest.is_none())?
+                let copy = homes.copy(&self.agent).filter(|_| state == "copy" && generation > 0);
+                number = copy.map(|copy| copy.label.number()).unwrap_or_default();
+                self.read(open.path(), open.owner(), None, false)?
             }
             None => {
                 let empty = tempfile::tempdir().map_err(not_read)?;
-                self.read(empty.path(), self.start.uid, false, false)?
+                self.read(empty.path(), self.start.uid, None, false)?
             }
         };
         let order = self.host.resting(&self.agent);
@@ -224,8 +245,9 @@ impl Call {
             self.copy.base = rand::random_range(1..=u64::MAX);
         }
         self.copy.synced = Some(began);
+        self.copy.number = number;
         self.copy.early_round = order.is_none().then(|| EarlyRound::after(&round));
-        homes.demands.pause((self.agent.clone(), generation), round.frozen * WORK_PER_FREEZE);
+        homes.demands.pause(&(self.agent.clone(), generation), round.frozen * WORK_PER_FREEZE);
         // Only the kernel or a label can tell of a change without a round.
         let can_confirm = round.is_watched && !is_new && generation > 0 || open.is_none();
         let pause = self.host.pacing(&self.agent).pause(&round);
@@ -246,12 +268,14 @@ impl Call {
             pause_ms: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
             is_resting: is_quiet,
             used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
+            epoch: number.epoch,
+            round: number.round,
         };
         let left_out = self.copy.index.left_out();
         Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })
     }
 
-    fn digest_to_pass(&self, open: Option<&fleet_home::OpenState>, sent: u64) -> u64 {
+    fn digest_to_pass(&self, open: Option<&OpenState>, sent: u64) -> u64 {
         let point = open.filter(|_| !self.start.point.is_empty());
         point.map_or(sent, |it| self.host.homes().of(&self.agent).digest_to_pass(it, sent))
     }
@@ -291,18 +315,49 @@ impl Call {
         }
     }
 
-    /// Sends the difference between the directory `path` and the copy.
+    /// Sends the difference between the HOME and the copy, and returns the number of the new state.
+    fn read_home(
+        &mut self,
+        open: &OpenState,
+        generation: u64,
+        may_run: bool,
+    ) -> Result<(Round, StateNumber), Status> {
+        let homes = self.host.homes().clone();
+        let agent: AgentId = self.agent.clone();
+        let number: Cell<StateNumber> = Cell::new(self.copy.number);
+        let numbering = || {
+            // A full disk must still hand its HOMEs over, and the HOME of an earlier agent of this
+            // name has no numbers of the present agent. Such a state gets no number.
+            let next =
+                (generation > 0).then(|| homes.numbers.next(&agent, &homes.of(&agent), generation));
+            let (next, file) = next.and_then(Result::ok).unzip();
+            number.set(next.unwrap_or_default());
+            file
+        };
+        let lacks_number = self.copy.number.round == 0 || self.copy.number.generation != generation;
+        // A round that finds no change shows no single moment, so its number must come before it.
+        let first: Option<File> = lacks_number.then(numbering).flatten();
+        let round: Round = self.read(open.path(), open.owner(), Some(&numbering), may_run)?;
+        if let Some(file) = first.filter(|_| !round.changed) {
+            file.sync_data().map_err(not_read)?;
+        }
+        Ok((round, number.get()))
+    }
+
+    /// Sends the difference between the directory `path` and the copy. Only a HOME has a `numbering`.
     fn read(
         &mut self,
         path: &Path,
         uid: u32,
-        is_home: bool,
+        numbering: Option<&dyn Fn() -> Option<File>>,
         may_run: bool,
     ) -> Result<Round, Status> {
         let (host, agent) = (&self.host, &self.agent);
         let serving = &host.homes().serving;
         let skip = host.skipped(&self.start.runtime);
+        let is_home: bool = numbering.is_some();
         let mut source = Source::new(path, &skip, uid);
+        source.numbering = numbering;
         source.limits = host.pacing(agent).limits(self.copy.synced.map(|at| at.elapsed()));
         if host.homes().demands.is_awaited(&(agent.clone(), self.start.generation)) {
             // The sender would give up before the copy is old enough for a longer freeze.
@@ -382,7 +437,7 @@ impl HomeCopyService for HomeService {
         }
         let alone = homes.serving.alone(&agent, reader).await;
         let copy = if start.base == 0 {
-            Remembered { base: 0, index, abilities, synced: None, quiet: None, early_round: None }
+            Remembered::listed(index, abilities)
         } else {
             // After an upgrade, the caller takes parts of files that it has not got so far.
             let fits = |copy: &Remembered| (copy.base, copy.abilities) == (start.base, abilities);
@@ -392,7 +447,7 @@ impl HomeCopyService for HomeService {
             })?
         };
         if copy.base != 0 {
-            homes.demands.note_applied_round(&agent, reader);
+            note_applied(&self.host, &agent, reader, copy.number);
         }
         let (answers, responses) = mpsc::channel(MESSAGES_WAITING);
         let call = Call {

@@ -84,8 +84,8 @@ pub mod rules {
             Assignments,
             freshness::{Addressee, is_late},
         },
-        homes::demands::{Demands, Outcome as CopyOutcome, Tenure},
-        lease::renewal::AnswerHold,
+        homes::demands::{Demands, Outcome as CopyOutcome},
+        lease::renewal::{Grant, LeaseListener},
         node::task_files::ended as attempt_ended,
         service::refused as refusal_for_leader,
     };

@@ -245,6 +245,7 @@ fn happenings() -> Vec<core::EventKind> {
         EventKind::AgentParked { start: 2, why: "exit code 78".into() },
         EventKind::AgentRestarted { start: 2, why: "exit code 1".into() },
         EventKind::HomeLost,
+        EventKind::NewerStateFound,
         EventKind::Outage { length_ms: 120_000, agents: 204 },
         EventKind::AgentEnded { outage_ms: 120_000 },
     ]
@@ -351,6 +352,7 @@ fn records() -> Vec<core::Record> {
             role: core::Role::Worker,
             may_vote: true,
             is_shut_down: false,
+            is_revoked: false,
             health: core::model::Health::default(),
             storage: "s".into(),
             token: Some("0123456789ab".parse().unwrap()),

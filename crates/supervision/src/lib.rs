@@ -32,12 +32,13 @@
 //! launch an agent without a lease, and passes the time and the jitter with each event.
 //!
 //! The table in [`rest`] decides when ready agents doze, sleep and wake. [`starts`] has the order
-//! of the start queue.
+//! of the start queue, and [`acknowledgements`] decides when an answer may leave the node.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
+pub mod acknowledgements;
 mod life;
 mod policy;
 pub mod rest;

@@ -13,6 +13,7 @@ use fleet_control::{
 };
 use fleet_core::{NodeAddress, scheduler::healing::Signs};
 use fleet_definition::models::entry_key;
+use fleet_host::rules::CopyOutcome;
 use fleet_runtime::{Config, Webhooks};
 use fleet_server::Embedded;
 use fleet_types::{AgentId, NodeId};
@@ -193,9 +194,11 @@ impl Node {
         self.daemon.signs().expect("a voter").remove(&other.id).expect("a member")
     }
 
-    /// Returns whether the leader has asked the host to release no answer without a copy.
-    pub fn holds_answers(&self) -> bool {
-        self.host.holds_answers()
+    /// Lets an agent on this node acknowledge a message. Returns whether a keeper had the agent's
+    /// files; none if the acknowledgement has not left.
+    pub async fn acknowledge(&self, agent: &str) -> Option<bool> {
+        let outcome = self.host.acknowledge(&agent.parse().expect("an agent's name")).await;
+        (outcome != CopyOutcome::Lost).then_some(outcome == CopyOutcome::Copied)
     }
 
     /// Ends [`Node::fall_silent`].

@@ -20,6 +20,7 @@ pub mod letters;
 pub mod limits;
 mod money;
 mod name;
+mod numbering;
 mod port;
 mod principal;
 mod resources;
@@ -44,6 +45,7 @@ pub use name::{
     AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, NotifierName, RouteName,
     RuntimeName, ScheduleName, SecretName,
 };
+pub use numbering::{Gap, Numbering, StateNumber};
 pub use port::{InvalidPortRange, PortBlock, PortRange};
 pub use principal::Principal;
 pub use resources::{InvalidLimit, ResourceLimits, Resources};

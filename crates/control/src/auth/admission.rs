@@ -207,6 +207,7 @@ mod tests {
             "EndLogin",
             "Renew",
             "ReportFault",
+            "StoreLists",
         ];
         assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, true), own);
         assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, false).len(), METHODS.len());

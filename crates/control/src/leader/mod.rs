@@ -45,7 +45,7 @@ use self::{
     agents::{evictions, hosts, placing, relocation},
     cluster::{fencing, healing, keys, links, meeting, outages, raft_members, signs, voters},
     driver::{Driver, Duty, Rhythm, Topic},
-    homes::{backups, copies, uncopied},
+    homes::{backups, copies, lists, uncopied},
     hosting::{purges, usage},
     rollouts::changes,
 };
@@ -118,6 +118,7 @@ impl Leader {
         self.start(loops, placing::RHYTHM, placing::run);
         self.start(loops, evictions::RHYTHM, evictions::run);
         self.start(loops, copies::RHYTHM, copies::run);
+        self.start(loops, lists::RHYTHM, lists::run);
         self.start(loops, uncopied::RHYTHM, uncopied::run);
         self.start(loops, relocation::RHYTHM, relocation::run);
         self.start(loops, changes::RHYTHM, changes::run);

@@ -5,14 +5,12 @@
 //!
 //! Read `service.rs` first, which grants leases. `table.rs` remembers the grants and finds nodes
 //! that are overdue. `machines.rs` refuses a second machine that acts as the same node.
-//! `revocations.rs` takes the lease from a sick node.
-//! `reports.rs` remembers failed disks and failed calls.
+//! `reports.rs` keeps the other news that arrives at the lease port for the leader's tasks.
 //!
 //! This folder may import `proposer`, `network`, `auth` and `data_dir`.
 
 pub mod machines;
 pub(crate) mod reports;
-pub(crate) mod revocations;
 mod rounds;
 pub mod service;
 pub mod table;

@@ -1,19 +1,24 @@
-//! Remembers the faults and doubts sent over the lease port, which a sick node may still reach.
+//! Remembers the faults and lists sent over the lease port, which a sick node may still reach.
 //!
 //! Nothing here grants a lease or delays a fence.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use fleet_proto::lease::RenewRequest;
+use fleet_proto::lease::{RenewRequest, StoreListsRequest, StoreListsResponse};
 use fleet_types::NodeId;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::{Notify, oneshot},
+    time::Instant,
+};
+use tonic::Status;
 
 /// Time for which the report of a failed disk counts. A node repeats its report each second.
 const REPORT_KEPT: Duration = Duration::from_secs(5);
 /// Longest report, in bytes.
 const REPORT_BYTES_MAX: usize = 512;
-/// Longest time for which a node holds its answers back while the leader has not decided.
-const DOUBT_MAX: Duration = Duration::from_secs(45);
+
+/// A node's call to store lists, with the way back to the node.
+type ListCall = (StoreListsRequest, oneshot::Sender<Result<StoreListsResponse, Status>>);
 
 #[derive(Default)]
 pub(crate) struct Reports {
@@ -24,8 +29,10 @@ pub(crate) struct Reports {
     renewals: Mutex<BTreeMap<NodeId, (Instant, RenewRequest)>>,
     /// Signals a renewal that names overdue acknowledgements.
     pub(crate) overdue: Notify,
-    /// Time of the first failed call to each node since the last call that worked.
-    doubts: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The latest call of each node that the leader's task has not taken yet.
+    lists: Mutex<BTreeMap<u64, ListCall>>,
+    /// Signals such a call.
+    pub(crate) lists_arrived: Notify,
 }
 
 impl Reports {
@@ -58,21 +65,20 @@ impl Reports {
         all.get(&node).filter(|(at, _)| at.elapsed() < REPORT_KEPT).map(|(_, why)| why.clone())
     }
 
-    pub(crate) fn set_doubted(&self, node: NodeId, is_doubted: bool) {
-        let mut doubts = self.doubts.lock().expect("no holder panics");
-        if is_doubted {
-            doubts.entry(node).or_insert_with(Instant::now);
-        } else {
-            doubts.remove(&node);
-        }
+    /// Passes a call on to the leader's task, and returns that task's answer.
+    pub(super) async fn store_lists(
+        &self,
+        request: StoreListsRequest,
+    ) -> Result<StoreListsResponse, Status> {
+        let (reply, answer) = oneshot::channel();
+        self.lists.lock().expect("no holder panics").insert(request.node_id, (request, reply));
+        self.lists_arrived.notify_one();
+        answer.await.map_err(|_| Status::unavailable("this node no longer leads"))?
     }
 
-    /// Returns whether calls to a node have just begun to fail.
-    ///
-    /// Such a node must hold its answers back before the leader decides, because a single answer
-    /// without a copy would rule the fence out.
-    pub(super) fn is_doubted(&self, node: NodeId) -> bool {
-        let doubts = self.doubts.lock().expect("no holder panics");
-        doubts.get(&node).is_some_and(|since| since.elapsed() < DOUBT_MAX)
+    /// Returns the calls whose nodes still wait.
+    pub(crate) fn take_lists(&self) -> Vec<ListCall> {
+        let calls = std::mem::take(&mut *self.lists.lock().expect("no holder panics"));
+        calls.into_values().filter(|(_, reply)| !reply.is_closed()).collect()
     }
 }

@@ -13,13 +13,14 @@ use std::{
 };
 
 use fleet_client::{Identity, connect_node};
-use fleet_core::{NodeStatus, scheduler::healing::may_fence};
+use fleet_core::{NodeStatus, rules::RULES_OF_COPY_LISTS};
 use fleet_mutants::{Mutant, note_round, planted, takes_earlier_round};
 use fleet_proto::{
     error::status,
     lease::{
-        RenewRequest, RenewResponse, ReportFaultRequest, ReportFaultResponse,
-        lease_service_client::LeaseServiceClient, lease_service_server::LeaseService,
+        RenewRequest, RenewResponse, ReportFaultRequest, ReportFaultResponse, StoreListsRequest,
+        StoreListsResponse, lease_service_client::LeaseServiceClient,
+        lease_service_server::LeaseService,
     },
 };
 use fleet_raft::{Node, RaftStatus};
@@ -145,7 +146,10 @@ impl LeaseService for Service {
             let message = format!("epoch {epoch} of node {node} is over; register again");
             return Err(status(Code::FailedPrecondition, "LEASE_REFUSED", message, &[]));
         };
-        if !self.leases.grant(node, epoch, receipt_ms, hold.is_some()) {
+        // A revoked node gets no refusal, because it could not register again before its fence.
+        let is_revoked =
+            raft.read(|state| state.nodes().get(&node).is_some_and(|it| it.is_revoked));
+        if is_revoked || !self.leases.grant(node, epoch, receipt_ms, hold.is_some()) {
             return Err(not_leader());
         }
         // Read the hold again. It ends once the leader knows of no long lease, which may have
@@ -153,17 +157,44 @@ impl LeaseService for Service {
         let hold = hold.filter(|_| hold_now() == Some(hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
         self.leases.reports.note_renewal(node, &request);
-        let confirmed = if request.uncopied_agents == 0 { request.holds_answers } else { 0 };
-        let hold_answers = self.leases.exchange_holds(node, epoch, confirmed);
-        let is_doubted =
-            self.leases.reports.is_doubted(node) && raft.read(|state| may_fence(state, node));
-        Ok(Response::new(RenewResponse {
-            nonce,
-            epoch: epoch.0,
-            lease_ms,
-            hold_answers,
-            is_doubted,
-        }))
+        let has_lists: bool = raft.rules() >= RULES_OF_COPY_LISTS;
+        let grant =
+            RenewResponse { nonce, epoch: epoch.0, lease_ms, has_lists, ..Default::default() };
+        Ok(Response::new(grant))
+    }
+
+    async fn store_lists(
+        &self,
+        request: Request<StoreListsRequest>,
+    ) -> Result<Response<StoreListsResponse>, Status> {
+        let caller = request.extensions().get::<Principal>().copied();
+        let request = request.into_inner();
+        let raft = self.raft.as_ref().ok_or_else(not_leader)?;
+        // A wrong list could hide a loss, so only a voter may forward one.
+        let may = match caller {
+            Some(Principal::Node(caller)) if request.relayed => {
+                raft.status().voters.contains(&caller)
+            }
+            caller => caller == Some(Principal::Node(NodeId(request.node_id))),
+        };
+        if !may {
+            return Err(Status::permission_denied("a node stores its own lists only"));
+        }
+        let known: RaftStatus = raft.status();
+        let answer = async {
+            match raft.leader() == Some(raft.id()) {
+                true => self.leases.reports.store_lists(request).await.map(Response::new),
+                false if request.relayed => Err(not_leader()),
+                false => {
+                    let mut leader = LeaseServiceClient::new(self.to_leader(raft)?);
+                    leader.store_lists(StoreListsRequest { relayed: true, ..request }).await
+                }
+            }
+        };
+        tokio::select! {
+            answer = answer => answer,
+            _ = raft.status_after(&known) => Err(not_leader()),
+        }
     }
 
     async fn report_fault(

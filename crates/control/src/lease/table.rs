@@ -15,7 +15,6 @@ use fleet_runtime::clock::{self, raw_ms};
 use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId, Revision, Timestamp, limits};
 
 use super::machines::{LeaseState, Machines};
-use super::revocations::{Revocations, Stage};
 
 /// A refused node that has not retried for this long, in milliseconds, has given up. Nodes retry
 /// every 5 seconds.
@@ -69,8 +68,6 @@ struct Table {
     refused: BTreeMap<NodeId, (u64, String)>,
     /// Epochs that are about to be fenced. The leader no longer renews their leases.
     fencing: BTreeSet<(NodeId, Epoch)>,
-    /// Leases that the leader takes from sick nodes.
-    revocations: Revocations,
 }
 
 /// The leader's record of leases.
@@ -249,8 +246,7 @@ impl Leases {
     pub(crate) fn grant(&self, node: NodeId, epoch: Epoch, receipt_ms: u64, held: bool) -> bool {
         self.with(|table| {
             let Some(term) = table.term.as_mut() else { return false };
-            let is_revoked = table.revocations.stage(node, epoch) == Some(Stage::Revoked);
-            if is_revoked || table.fencing.contains(&(node, epoch)) {
+            if table.fencing.contains(&(node, epoch)) {
                 return false;
             }
             if term.is_cut_off(receipt_ms) {
@@ -266,22 +262,6 @@ impl Leases {
             }
             true
         })
-    }
-
-    /// Asks these nodes, and no others, to prepare for the end of their leases.
-    pub(crate) fn pursue_revocations(&self, wanted: &BTreeMap<NodeId, Epoch>) {
-        self.with(|table| table.revocations.pursue(wanted, raw_ms()));
-    }
-
-    /// Returns how far the revocation of a lease has come; none if there is no revocation.
-    pub(crate) fn revocation(&self, node: NodeId, epoch: Epoch) -> Option<Stage> {
-        self.with(|table| table.revocations.stage(node, epoch))
-    }
-
-    /// Notes the hold of answers that a renewal confirms, and returns the hold for its grant. 0
-    /// stands for no hold.
-    pub(crate) fn exchange_holds(&self, node: NodeId, epoch: Epoch, held: u64) -> u64 {
-        self.with(|table| table.revocations.exchange(node, epoch, held, raw_ms()))
     }
 
     /// Returns how many milliseconds ago a node last renewed its lease; none if this leader has no

@@ -276,6 +276,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.TaskFileService/FillFolder", Voters, CalledNode),
     row("/fleet.internal.lease.v1.LeaseService/Renew", Nodes, CalledNode),
     row("/fleet.internal.lease.v1.LeaseService/ReportFault", Nodes, CalledNode),
+    row("/fleet.internal.lease.v1.LeaseService/StoreLists", Nodes, CalledNode),
     row("/fleet.internal.raft.v1.RaftService/AppendEntries", Voters, CalledNode),
     row("/fleet.internal.raft.v1.RaftService/RequestVote", Voters, CalledNode),
     row("/fleet.internal.raft.v1.RaftService/InstallSnapshot", Voters, CalledNode),

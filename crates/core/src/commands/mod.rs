@@ -56,6 +56,7 @@ pub use cluster::{
     register_node::RegisterNode,
     remove_node::RemoveNode,
     reseal::{Reseal, Resealed},
+    revoke_lease::RevokeLease,
     revoke_token::RevokeToken,
     set_compatibility::SetCompatibility,
     set_health::SetHealth,
@@ -72,10 +73,12 @@ pub use homes::{
     accept_home::AcceptHome,
     backups::{NoteBackupRun, RequestBackup, SetBackupTarget},
     note_backup::NoteBackup,
+    note_newer_states::{NewerState, NoteNewerStates},
     note_writes::{NoteWrites, WritesNote},
     purge_home::{ConfirmPurged, PurgeHome},
     replace_home::{AdvanceReplacement, ReplaceHome},
     report_homes_lost::{LostHome, ReportHomesLost},
+    set_copy_lists::{NewList, SetCopyLists},
 };
 pub use hosting::{
     authority::{check_authority, check_secret_authority},
@@ -240,6 +243,12 @@ pub enum Operation {
     SetBans(SetBans),
     /// See [`NoteWrites`].
     NoteWrites(NoteWrites),
+    /// See [`SetCopyLists`].
+    SetCopyLists(SetCopyLists),
+    /// See [`NoteNewerStates`].
+    NoteNewerStates(NoteNewerStates),
+    /// See [`RevokeLease`].
+    RevokeLease(RevokeLease),
     /// See [`SubmitTasks`].
     SubmitTasks(SubmitTasks),
     /// See [`StartAttempt`].
@@ -356,6 +365,9 @@ impl Operation {
             Self::ClaimFleets(op) => op,
             Self::SetBans(op) => op,
             Self::NoteWrites(op) => op,
+            Self::SetCopyLists(op) => op,
+            Self::NoteNewerStates(op) => op,
+            Self::RevokeLease(op) => op,
             Self::SubmitTasks(op) => op,
             Self::StartAttempt(op) => op,
             Self::EndAttempt(op) => op,

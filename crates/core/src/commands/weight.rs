@@ -49,6 +49,8 @@ impl Operation {
             Self::ShutDownNode(op) => op.agents.len(),
             Self::ReportHomesLost(op) => op.agents.len(),
             Self::NoteWrites(op) => op.agents.len(),
+            Self::SetCopyLists(op) => op.lists.len(),
+            Self::NoteNewerStates(op) => op.states.len(),
             Self::ReportParked(op) => op.agents.len(),
             Self::ReportRestarted(op) => op.agents.len(),
             Self::ReportVersions(op) => op.running.len(),

@@ -37,7 +37,7 @@ pub use cluster::{
 };
 pub use homes::{
     backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention},
-    home::{HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes},
+    home::{CopyList, HomeMode, HomePlan, HomePolicy, HomeSource, Purge, Writes},
     replacement::{NewHome, Replacement, ReplacementProgress, ReplacementStage},
 };
 pub use hosting::{

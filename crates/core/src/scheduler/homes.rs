@@ -16,8 +16,10 @@
 //! # Guarantees
 //! - No agent continues with a copy while the leader awaits a report that may name a newer state.
 //! - No agent starts empty while a live node is unheard, unless an operator accepts the loss.
-//! - If the copy may lack acknowledged writes, the agent waits a while for its node, and after a
-//!   shutdown for good.
+//! - The state with the highest number wins. Ages decide only among copies without numbers, and
+//!   whether the owner allows the loss of the writes that nobody acknowledged.
+//! - If no state within reach has all acknowledged writes by the list in the log, the agent waits a
+//!   while for its node, and after a shutdown for good. Then the plan names the loss.
 //!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
@@ -25,22 +27,17 @@
 
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
-use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
+use fleet_types::{AgentClass, AgentId, Generation, NodeId, Owner, StateNumber, Timestamp};
 
 use crate::{
     model::{
-        Agent, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus, PendingReason,
-        Predecessor,
+        Agent, CopyList, Desired, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus,
+        PendingReason, Predecessor,
     },
-    rules::RULES_OF_OUTCOMES,
+    rules::{RULES_OF_COPY_LISTS, RULES_OF_OUTCOMES},
     scheduler::pending::waits_for_home,
     state::{State, recovery::is_unplaced_since_recovery},
 };
-
-/// Time by which the copy of a working keeper is usually behind the end of a lease, and at most, in
-/// milliseconds.
-const KEPT_BEHIND_MS: u64 = 15_000;
-const KEPT_BEHIND_MAX_MS: u64 = 35_000;
 
 /// A HOME or a copy that a live node reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +52,39 @@ pub struct KnownHome {
     pub is_copy: bool,
     /// Set for a copy that was made while the agent was stopped.
     pub is_final: bool,
-    /// Latest time at which the copy was equal to the HOME, on the leader's clock.
+    /// Latest time at which the copy was equal to the HOME, on the leader's clock; 0 for a damaged
+    /// copy.
     pub current: Timestamp,
+    /// Epoch and round of a copy's [number](Self::number); zeros if the copy has none.
+    pub round: (u64, u64),
+    /// Set for a HOME that went back to before one of its copies, and for later copies of it.
+    pub is_behind: bool,
 }
 
 impl KnownHome {
+    /// Returns the number of a copy.
+    pub fn number(&self) -> StateNumber {
+        let (epoch, round) = self.round;
+        StateNumber { generation: self.generation.0, epoch, round }
+    }
+
+    pub(super) fn is_sound(&self) -> bool {
+        !self.is_behind && (!self.is_copy || self.current != Timestamp(0))
+    }
+
+    fn is_listed(&self, list: &CopyList) -> bool {
+        self.is_copy && self.generation == list.generation && list.nodes.contains(&self.node)
+    }
+
+    /// Returns whether the log shows that this state has every acknowledged write.
+    fn is_whole(&self, list: &CopyList) -> bool {
+        let is_the_home = !self.is_copy && self.generation == list.generation && !list.is_home_lost;
+        // A listed keeper takes no round from a HOME that lacks writes of its copy.
+        let is_whole = self.is_listed(list) && self.current != Timestamp(0)
+            || self.is_sound() && (self.generation > list.generation || is_the_home);
+        self.owner == Owner::Present && is_whole
+    }
+
     /// Returns the copy that the HOME on an agent's previous node is equal to: a copy from the time
     /// of the move. That copy tells the age of the HOME. Returns none for other states.
     pub fn as_of_move(self, agent: &Agent) -> Option<Self> {
@@ -139,8 +164,8 @@ impl Allowance {
     }
 
     /// Continues with the best of some states that may all lack the latest changes.
-    fn choose(self, known: &[&KnownHome]) -> Option<Choice> {
-        let (best, current) = best(known)?;
+    fn choose(self, known: &[&KnownHome], list: Option<&CopyList>) -> Option<Choice> {
+        let (best, current) = best(known, list)?;
         let behind_ms = self.left.0.saturating_sub(current.0).max(1);
         Some(match self.allows(behind_ms) {
             true => Choice::From(vec![HomeSource { node: best.node, behind_ms }]),
@@ -153,18 +178,41 @@ fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
 }
 
-/// Returns whether the node of a copy has failed and returned since the time of the copy.
-fn has_returned(state: &State, copy: Option<(NodeId, Timestamp)>) -> bool {
-    let health = copy.and_then(|(node, at)| Some((&state.nodes().get(&node)?.health, at)));
-    health.is_some_and(|(health, at)| health.since > at && health.failures > 0)
+/// Returns the list of an agent, unless a voter of an earlier release keeps nodes from storing lists.
+fn list_of<'a>(state: &State, agent: &'a Agent) -> Option<&'a CopyList> {
+    agent.writes().list.as_ref().filter(|_| state.rules() >= RULES_OF_COPY_LISTS)
+}
+
+/// Returns whether the best of the `known` states has every acknowledged write.
+fn has_all_acknowledged(known: &[&KnownHome], list: &CopyList) -> bool {
+    let is_sound = best(known, Some(list)).is_some_and(|(home, _)| home.is_sound());
+    list.generation == Generation(0) || is_sound && known.iter().any(|home| home.is_whole(list))
 }
 
 /// Returns the newest of some states, and the latest time at which that state is known to have
 /// been current; 0 if no copy tells such a time.
-fn best<'a>(known: &[&'a KnownHome]) -> Option<(&'a KnownHome, Timestamp)> {
+fn best<'a>(
+    known: &[&'a KnownHome],
+    list: Option<&CopyList>,
+) -> Option<(&'a KnownHome, Timestamp)> {
     let standing = |home: &KnownHome| (home.owner, home.generation);
-    // A HOME has everything that the copies of its generation have.
-    let best = *known.iter().max_by_key(|home| (standing(home), !home.is_copy, home.current))?;
+    let highest = known.iter().map(|home| standing(home)).max()?;
+    let rivals = || known.iter().copied().filter(|home| standing(home) == highest);
+    // A node of release 0.6.0 keeps no number, and its copy may still be the newest one.
+    let are_numbered = rivals().all(|home| !home.is_copy || home.number().round > 0);
+    let is_home_lost = list.is_some_and(|it| it.is_home_lost && it.generation == highest.1);
+    let is_listed = |home: &KnownHome| list.is_some_and(|list| home.is_listed(list));
+    let listed_epoch = list.filter(|_| rivals().any(is_listed)).map(|list| list.epoch.0);
+    let best = rivals().max_by_key(|home| {
+        // The disk of the HOME may have gone back since the list was stored. Then the copies of
+        // later epochs have higher numbers than the listed ones, and fewer acknowledged writes.
+        let is_vouched = is_listed(home) || listed_epoch.is_none_or(|it| home.number().epoch <= it);
+        // A HOME has everything that its copies have, unless it is known to be lost.
+        let replaces_home = is_home_lost && listed_epoch.is_some() && home.is_copy && is_vouched;
+        let is_first = (replaces_home, !home.is_copy);
+        let number = are_numbered.then(|| home.number());
+        (home.is_sound(), is_first, is_vouched, number, is_listed(home), home.current)
+    })?;
     let copies = known.iter().filter(|home| home.is_copy && standing(home) == standing(best));
     Some((best, copies.map(|copy| copy.current).max().unwrap_or(Timestamp(0))))
 }
@@ -183,12 +231,16 @@ impl Homes {
     /// Returns the node with the newest state for a waiting agent, and the time at which that state
     /// is known to have been current; 0 if that time is unknown.
     pub fn best_for(&self, state: &State, id: &AgentId) -> Option<(NodeId, Timestamp)> {
-        best(&self.reachable(state, id, None)).map(|(home, current)| (home.node, current))
+        self.best_of(state, id).map(|(home, current)| (home.node, current))
+    }
+
+    fn best_of(&self, state: &State, id: &AgentId) -> Option<(&KnownHome, Timestamp)> {
+        best(&self.reachable(state, id, None), state.agent(id).and_then(|it| list_of(state, it)))
     }
 
     /// Returns the newest state of a name on a live node.
     pub fn newest_of(&self, state: &State, id: &AgentId) -> Option<KnownHome> {
-        best(&self.reachable(state, id, None)).map(|(home, _)| *home)
+        self.best_of(state, id).map(|(home, _)| *home)
     }
 
     /// Returns whether an agent that is created `now` may start on `node` at once, because its name
@@ -243,8 +295,10 @@ impl Homes {
             return Choice::Any;
         }
         let known = self.reachable(state, &agent.id, from.lost);
+        let list = list_of(state, agent);
+        let is_whole = list.is_none_or(|list| has_all_acknowledged(&known, list));
         // A state of a later generation exists only after a recovery.
-        let newest = best(&known)
+        let newest = best(&known, list)
             .map(|(home, _)| home)
             .filter(|home| home.owner == Owner::Present && home.generation >= generation);
         let without_loss =
@@ -252,7 +306,13 @@ impl Homes {
         // After a recovery, the agent may have run where the state does not know of it. A node that
         // has not reported yet can then have a newer HOME.
         let is_certain = agent.generation == generation || self.is_complete;
-        if let Some(home) = newest.filter(|home| !home.is_copy && is_certain) {
+        // Only a copy can show that the HOME went back. Without a listed one, any copy may.
+        let is_checked = list.is_none_or(|list| match known.iter().any(|it| it.is_listed(list)) {
+            true => !list.nodes.iter().any(|node| self.awaited.contains(node)),
+            false => !self.awaits_report(from.lost),
+        });
+        let newest = newest.filter(|_| is_whole);
+        if let Some(home) = newest.filter(|home| !home.is_copy && is_certain && is_checked) {
             return without_loss(home);
         }
         if !self.is_complete || self.awaits_report(from.lost) {
@@ -263,19 +323,14 @@ impl Homes {
         if let Some(copy) = newest.filter(|copy| has_stopped && allowance.is_of_last_stop(copy)) {
             return without_loss(copy);
         }
-        if self.awaits_return(
-            state,
-            agent,
-            from,
-            best(&known).map(|(home, current)| (home.node, current)),
-        ) {
+        if self.awaits_return(state, agent, from) {
             return Choice::Wait(if known.is_empty() {
                 PendingReason::HomeAway
             } else {
                 PendingReason::HomeOld
             });
         }
-        allowance.choose(&known).unwrap_or_else(|| {
+        allowance.choose(&known, list).unwrap_or_else(|| {
             // A HOME that is younger than the allowed age of a copy may be lost as a whole.
             let created = if agent.inherits.is_some() { Timestamp(0) } else { agent.created };
             let is_young: bool = allowance.allows(from.left.0.saturating_sub(created.0));
@@ -287,33 +342,26 @@ impl Homes {
         })
     }
 
-    /// Returns whether the keeper of an agent may be among the nodes that are away, so that the
-    /// newest `copy` within reach, a node and a time, is only that of an earlier keeper.
-    fn may_lack_keeper(
-        &self,
-        state: &State,
-        from: Departure<'_>,
-        copy: Option<(NodeId, Timestamp)>,
-    ) -> bool {
-        let copied = copy.map_or(Timestamp(0), |it| it.1);
+    /// Returns whether the states within reach may lack acknowledged writes.
+    fn may_lack_writes(&self, state: &State, agent: &Agent, from: Departure<'_>) -> bool {
+        let known = self.reachable(state, &agent.id, from.lost);
+        if let Some(list) = list_of(state, agent) {
+            return !has_all_acknowledged(&known, list);
+        }
+        // Without a list, any node that has gone since the newest copy may have been the keeper.
+        let copied = best(&known, None).map_or(Timestamp(0), |(_, current)| current);
         let has_gone = |node: &Node| {
             let is_away = node.status == NodeStatus::Fenced || self.unheard.contains(&node.id);
             from.former.is_none_or(|it| it.0 != node.id)
                 && node.health.absent_since.map_or(is_away, |at| at > copied)
         };
-        let is_stale = copied.plus_ms(KEPT_BEHIND_MS) < from.left || has_returned(state, copy);
-        is_stale && state.nodes().values().any(has_gone) && state.rules() >= RULES_OF_OUTCOMES
+        agent.writes().are_uncopied
+            || state.nodes().values().any(has_gone) && state.rules() >= RULES_OF_OUTCOMES
     }
 
-    /// Returns whether an agent waits for its lost node, because `copy` may lack acknowledged
-    /// writes.
-    fn awaits_return(
-        &self,
-        state: &State,
-        agent: &Agent,
-        from: Departure<'_>,
-        copy: Option<(NodeId, Timestamp)>,
-    ) -> bool {
+    /// Returns whether an agent waits for its lost node, because the states within reach may lack
+    /// acknowledged writes.
+    fn awaits_return(&self, state: &State, agent: &Agent, from: Departure<'_>) -> bool {
         let Some(node) = from.former.and_then(|(id, _)| state.nodes().get(&id)) else {
             return false;
         };
@@ -323,7 +371,7 @@ impl Homes {
         is_away
             && !is_given_up
             && (node.is_shut_down || from.left > self.patient_since)
-            && (agent.writes().are_uncopied || self.may_lack_keeper(state, from, copy))
+            && self.may_lack_writes(state, agent, from)
     }
 
     /// Returns whether an agent may lack acknowledged writes if it continues with `source`.
@@ -342,15 +390,15 @@ impl Homes {
         {
             return false;
         }
-        let copy = source.map(|it| (it.node, Timestamp(from.left.0.saturating_sub(it.behind_ms))));
-        // A damaged copy has no time.
         let mut known = self.known.get(&agent.id).into_iter().flatten();
-        let is_doubtful = source.is_some_and(|it| it.behind_ms > KEPT_BEHIND_MAX_MS)
-            || has_returned(state, copy)
-            || known.any(|it| it.is_copy && it.current == Timestamp(0))
-            || self.may_lack_keeper(state, from, copy);
-        agent.writes().are_uncopied
-            || is_doubtful && !agent.takes_any_home && state.rules() >= RULES_OF_OUTCOMES
+        let has_damaged_keeper = list_of(state, agent).is_none() && !known.all(KnownHome::is_sound);
+        // Such an agent may acknowledge while its node reaches no leader.
+        let outlasts_leader =
+            agent.spec.class != AgentClass::Strict && agent.desired == Desired::Running;
+        self.may_lack_writes(state, agent, from)
+            || (has_damaged_keeper || outlasts_leader)
+                && !agent.takes_any_home
+                && state.rules() >= RULES_OF_OUTCOMES
     }
 
     /// Returns the HOMEs with which an agent may begin that has never had a node. `former` is the
@@ -381,7 +429,9 @@ impl Homes {
             // Nobody knows where the name ran last, so any node that is down may have more.
             None => are_all_up,
         };
-        if let Some((home, _)) = best(&known).filter(|(home, _)| !home.is_copy && is_newest(home)) {
+        if let Some((home, _)) =
+            best(&known, None).filter(|(home, _)| !home.is_copy && is_newest(home))
+        {
             return Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
         }
         if self.awaits_report(lost) {
@@ -392,7 +442,7 @@ impl Homes {
             true => Choice::Any,
             false => Choice::Wait(PendingReason::HomeAway),
         };
-        allowance.choose(&known).unwrap_or(without_state)
+        allowance.choose(&known, None).unwrap_or(without_state)
     }
 }
 

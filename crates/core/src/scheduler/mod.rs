@@ -26,6 +26,7 @@ pub mod healing;
 pub mod homes;
 pub mod interruption;
 pub mod keepers;
+pub mod lists;
 pub mod loss_check;
 pub mod pending;
 pub mod planner;

@@ -77,10 +77,9 @@ impl State {
     /// Changes the record of an agent's writes. The revision stays, because no host reads the
     /// record.
     pub(crate) fn change_writes(&mut self, id: &AgentId, change: impl FnOnce(&mut Writes)) {
-        let Some(agent) = self.tables.agents.get_mut(id) else { return };
-        let mut writes = agent.writes();
-        change(&mut writes);
-        agent.writes = (writes != Writes::default()).then(|| writes.into());
+        if let Some(agent) = self.tables.agents.get_mut(id) {
+            agent.change_writes(change);
+        }
     }
 
     /// Records that a newly placed agent may lack writes that it has acknowledged.

@@ -210,6 +210,9 @@ impl State {
         agent.takes_any_home = false;
         if let Some(node) = self.tables.nodes.get(&node) {
             self.index.place(&agent.id, &agent.spec, node);
+            if !node.keeps_lists() {
+                agent.change_writes(|writes| writes.list = None);
+            }
         }
         Ok((node, what))
     }

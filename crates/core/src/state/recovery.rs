@@ -83,6 +83,7 @@ fn joined(new: &NewVoter, how: &Circumstances) -> Node {
         hold: None,
         drain: None,
         is_shut_down: false,
+        is_revoked: false,
         health: crate::model::Health::default(),
         report: None,
         joined: how.at,
@@ -96,6 +97,7 @@ fn node(node: &Node, how: &Circumstances) -> Node {
         status: NodeStatus::Fenced,
         epoch: Epoch(node.epoch.0 + leap(how)),
         hold: None,
+        is_revoked: false,
         revision: how.revision,
         ..node.clone()
     }
@@ -107,6 +109,8 @@ fn agent(agent: &Agent, how: &Circumstances) -> Agent {
     next.generation = Generation(agent.generation.0 + leap(how));
     next.pending = Some(PendingReason::NodesAwaited);
     next.revision = how.revision;
+    // The lost part of the log may have had a later list.
+    next.change_writes(|writes| writes.list = None);
     if let Some(placement) = next.placement.take() {
         next.former = Some((placement.node, agent.generation));
         (next.left, next.evidence) = match how.lost.get(&placement.node) {

@@ -80,6 +80,8 @@ impl World {
         for (id, keeper) in &self.keepers {
             let generation = self.state.agents()[id].generation;
             let copy = KnownHome {
+                round: (0, 0),
+                is_behind: false,
                 node: *keeper,
                 owner: Owner::Present,
                 generation,

@@ -98,6 +98,18 @@ impl World {
         self.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
     }
 
+    fn list(&mut self, keepers: &[NodeId]) {
+        let generation = self.state.agent(&agent_a()).unwrap().generation;
+        let lists = vec![commands::NewList { agent: agent_a(), generation, nodes: keepers.into() }];
+        let Node { id: node, epoch, .. } = self.state.nodes()[&self.nodes[0]];
+        self.commit(Operation::SetCopyLists(commands::SetCopyLists {
+            node,
+            epoch,
+            stamp: 1,
+            lists,
+        }));
+    }
+
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now = self.now.plus_ms(1_000);
@@ -119,6 +131,8 @@ impl World {
 
     fn remedy(&self) -> Remedy {
         let copy = |agent: &Agent| KnownHome {
+            round: (0, 0),
+            is_behind: false,
             node: self.nodes[1],
             owner: Owner::Present,
             generation: agent.generation,
@@ -243,10 +257,26 @@ fn a_fence_that_could_cost_a_message_or_strand_an_agent_is_left_out() {
     check(|it| it.wants.home.mode = Some(HomeMode::Exact), |_| {}, no_copy());
     // The copy is 55 s old now, and too old at the end of the lease.
     check(|_| {}, |it| it.pass(38), no_copy());
-    // The lost node may have been the keeper with the latest messages.
-    check(|_| {}, |it| lose(&mut it.state, it.nodes[3]), no_copy());
+    // The lost node was the keeper with the latest messages.
+    let lose_keeper = |it: &mut World| {
+        it.list(&[it.nodes[3]]);
+        lose(&mut it.state, it.nodes[3]);
+    };
+    check(|_| {}, lose_keeper, no_copy());
+    check(|_| {}, |it| it.list(&[]), Hindrance::Unconfirmed);
     check(|_| {}, |it| it.has_direct_channel = true, Hindrance::DirectChannel(agent_a()));
     check(|_| {}, |it| it.set_policy(MoveRule::Automatic, 10, true), Hindrance::FailoverPaused);
+}
+
+#[test]
+fn a_new_leader_does_not_wait_again_for_a_node_that_has_missed_calls_for_long() {
+    let mut world = World::new(|_| {});
+    world.signs(0).uncalled_ms = 15_000;
+    world.pass(1);
+    assert!(!world.health().is_sick(), "the present calls work");
+    world.block(2);
+    world.pass(1);
+    assert!(world.remedy().fences);
 }
 
 #[test]

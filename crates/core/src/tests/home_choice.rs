@@ -16,12 +16,12 @@ use crate::{
 /// Time until which the agent ran on its first node.
 const LEFT: Timestamp = Timestamp(1_000_000);
 
-fn id() -> AgentId {
+pub(super) fn id() -> AgentId {
     AgentId { fleet: fleet(0), agent: "a".parse().unwrap() }
 }
 
 /// Returns three nodes with an agent on the first one.
-fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
+pub(super) fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
     let (mut state, nodes) = with_nodes(3);
     let (config, labels, wants) = (String::new(), Default::default(), Wants::default());
     let make = CreateFleet {
@@ -42,18 +42,27 @@ fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
     (state, nodes)
 }
 
-fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
+pub(super) fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
     let current = Timestamp(LEFT.0 - behind_ms);
     let generation = Generation(generation);
-    KnownHome { node, owner: Owner::Present, generation, is_copy: true, is_final: false, current }
+    KnownHome {
+        node,
+        owner: Owner::Present,
+        generation,
+        is_copy: true,
+        is_final: false,
+        current,
+        round: (0, 0),
+        is_behind: false,
+    }
 }
 
-fn homes(known: Vec<KnownHome>) -> Homes {
+pub(super) fn homes(known: Vec<KnownHome>) -> Homes {
     Homes { known: [(id(), known)].into(), is_complete: true, ..Homes::default() }
 }
 
 /// Loses the node of the agent while these HOMEs are known.
-fn lose(state: &mut State, homes: &Homes) {
+pub(super) fn lose(state: &mut State, homes: &Homes) {
     let node = state.agent(&id()).unwrap().placement.as_ref().unwrap().node;
     let epoch = state.nodes()[&node].epoch;
     let known = KnownAt { homes, left: LEFT };
@@ -72,18 +81,18 @@ fn lose(state: &mut State, homes: &Homes) {
     assert_eq!(audit(state), vec![]);
 }
 
-fn place(state: &mut State, homes: &Homes) {
+pub(super) fn place(state: &mut State, homes: &Homes) {
     let place = pending::place(state, Some(homes), 10, false);
     apply(state, 3_100, &command(Operation::PlaceAgents(place))).unwrap();
 }
 
 /// Returns the agent's node, and the other node that has its HOME.
-fn placed(state: &State) -> Option<(NodeId, Option<NodeId>)> {
+pub(super) fn placed(state: &State) -> Option<(NodeId, Option<NodeId>)> {
     let placement = state.agent(&id()).unwrap().placement.as_ref()?;
     Some((placement.node, placement.home))
 }
 
-fn follow() -> HomePolicy {
+pub(super) fn follow() -> HomePolicy {
     HomePolicy::default()
 }
 

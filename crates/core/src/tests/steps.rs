@@ -69,6 +69,9 @@ pub(super) enum Step {
     Health { node: usize, is_closed: bool },
     Ban { node: usize, agent: usize },
     Writes { agent: usize },
+    List { agent: usize, keeper: Option<usize>, stamp: u8 },
+    NewerState { agent: usize, node: usize, is_loss: bool },
+    RevokeLease { node: usize },
     Claim { agent: usize },
     Purge { agent: usize },
     Purged { purge: usize },
@@ -150,6 +153,11 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
         1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Ban { node, agent }),
         1 => any::<usize>().prop_map(|agent| Step::Writes { agent }),
+        1 => any::<(usize, Option<usize>, u8)>()
+            .prop_map(|(agent, keeper, stamp)| Step::List { agent, keeper, stamp }),
+        1 => any::<(usize, usize, bool)>()
+            .prop_map(|(agent, node, is_loss)| Step::NewerState { agent, node, is_loss }),
+        1 => any::<usize>().prop_map(|node| Step::RevokeLease { node }),
         1 => any::<usize>().prop_map(|agent| Step::Claim { agent }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
@@ -415,6 +423,34 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 note,
             })
         }
+        Step::List { agent: n, keeper, stamp } => {
+            let agent = state.agent(&agent(n)?)?;
+            let own = state.nodes().get(&agent.placement.as_ref()?.node)?;
+            let nodes = keeper.and_then(node).map(|it| it.id).into_iter().collect();
+            let list =
+                commands::NewList { agent: agent.id.clone(), generation: agent.generation, nodes };
+            Operation::SetCopyLists(commands::SetCopyLists {
+                node: own.id,
+                epoch: own.epoch,
+                stamp: stamp.into(),
+                lists: vec![list],
+            })
+        }
+        Step::NewerState { agent: n, node: holder, is_loss } => {
+            let agent = state.agent(&agent(n)?)?;
+            let newer = commands::NewerState {
+                agent: agent.id.clone(),
+                generation: agent.generation,
+                node: node(holder)?.id,
+                number: fleet_types::StateNumber::start_of(agent.generation.0, 1),
+                is_loss,
+            };
+            Operation::NoteNewerStates(commands::NoteNewerStates { states: vec![newer] })
+        }
+        Step::RevokeLease { node: n } => Operation::RevokeLease(commands::RevokeLease {
+            node: node(n)?.id,
+            epoch: node(n)?.epoch,
+        }),
         Step::Health { node: n, is_closed } => {
             let standing =
                 if is_closed { model::Standing::Closed } else { model::Standing::Trusted };

@@ -87,6 +87,8 @@ impl HomeStore {
             entries: 0,
             digest: None,
             is_damaged: false,
+            epoch: 0,
+            round: 0,
             bytes: state.bytes,
             origin: Origin { cluster: self.cluster, ..Origin::default() },
             synced: UNIX_EPOCH + Duration::from_millis(state.at_ms),

@@ -35,6 +35,9 @@ impl HomeStore {
         }
         work.discard_uploads()?;
         work.delete(super::expiry::HELD)?;
+        if !self.home.exists() {
+            work.delete(super::numbers::NUMBERS)?;
+        }
         work.discard_leftovers()?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");

@@ -46,22 +46,20 @@ impl HomeStore {
         self.set_note(HELD, is_held.then(SystemTime::now))
     }
 
-    /// Returns whether no file of the HOME has changed since another node last got the HOME.
-    fn is_all_served(&self) -> Result<bool, FileError> {
+    /// Returns whether no file of the HOME has changed since another node last got the HOME, apart
+    /// from those in `skip`.
+    pub fn is_all_served(&self, skip: &Skip) -> Result<bool, FileError> {
         let Some(served) = self.note(SERVED).and_then(|it| it.duration_since(UNIX_EPOCH).ok())
         else {
             return Ok(false);
         };
         let mut latest_ns = 0;
-        Tree::new(&self.home).at(&self.home)?.walk::<FileError>(
-            &Skip::default(),
-            &mut |_, about| {
-                if about.kind != Kind::Directory {
-                    latest_ns = latest_ns.max(about.changed_ns);
-                }
-                Ok(())
-            },
-        )?;
+        Tree::new(&self.home).at(&self.home)?.walk::<FileError>(skip, &mut |_, about| {
+            if about.kind != Kind::Directory {
+                latest_ns = latest_ns.max(about.changed_ns);
+            }
+            Ok(())
+        })?;
         Ok(u128::from(latest_ns.unsigned_abs()) < served.as_nanos())
     }
 
@@ -82,7 +80,7 @@ impl HomeStore {
             return Ok(());
         }
         let mut work = Work::start_unrecovered(self)?;
-        if self.home.exists() && self.is_all_served()? && is_unused() {
+        if self.home.exists() && self.is_all_served(&Skip::default())? && is_unused() {
             work.discard(&self.home)?;
         }
         drop(work);

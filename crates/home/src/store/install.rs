@@ -168,6 +168,10 @@ impl Work {
         let is_basis =
             self.store.basis(uid).is_some_and(|basis| basis.directory == self.store.home);
         let label = self.store.home_label();
+        let last = self.store.numbering().map(|numbering| numbering.last);
+        let last = last
+            .filter(|it| Some(it.generation) == label.map(|it| it.generation))
+            .unwrap_or_default();
         let used = fs::metadata(self.path("home.json")).and_then(|about| about.modified());
         let basis = label.zip(used.ok()).filter(|_| is_basis);
         let home = self.store.home.clone();
@@ -192,6 +196,8 @@ impl Work {
             entries: 0,
             digest: None,
             is_damaged: false,
+            epoch: last.epoch,
+            round: last.round,
             bytes: 0,
             origin: Origin { cluster: self.store.cluster, ..Origin::default() },
             synced: used,

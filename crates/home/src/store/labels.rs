@@ -7,6 +7,7 @@ use std::{
     time::SystemTime,
 };
 
+use fleet_types::StateNumber;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Describes the HOME that an agent uses, or has used, on this node.
@@ -79,6 +80,12 @@ pub struct CopyLabel {
     /// True if the files have differed from that digest.
     #[serde(default)]
     pub is_damaged: bool,
+    /// Epoch of the copy's [number](Self::number).
+    #[serde(default)]
+    pub epoch: u64,
+    /// Round of that number; 0 if a node before 0.7.0 or a restore made the copy.
+    #[serde(default)]
+    pub round: u64,
     /// Cluster and line of the HOME.
     #[serde(default)]
     pub origin: Origin,
@@ -88,6 +95,13 @@ pub struct CopyLabel {
     /// change costs no writing.
     #[serde(skip, default = "SystemTime::now")]
     pub synced: SystemTime,
+}
+
+impl CopyLabel {
+    /// Returns the number of the state that the copy has.
+    pub fn number(&self) -> StateNumber {
+        StateNumber { generation: self.generation, epoch: self.epoch, round: self.round }
+    }
 }
 
 /// Describes a point.

@@ -7,7 +7,7 @@
 //! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
 //! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
 //! `own_points.rs` makes points without a copy. `checks.rs` reads files back, and `expiry.rs`
-//! deletes what an agent has left here.
+//! deletes what an agent has left here. `numbers.rs` stores the numbers of a HOME's states.
 
 mod backup;
 mod checks;
@@ -19,6 +19,7 @@ mod growth;
 mod install;
 mod labels;
 mod moving;
+mod numbers;
 mod own_points;
 mod points;
 mod retention;

@@ -3,13 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use fleet_proto::host::Assignment;
-use fleet_runtime::clock::boot_ms;
-use fleet_types::{AgentClass, AgentId, Epoch};
+use fleet_types::{AgentClass, AgentId};
 
 use crate::{
     homes::{
         arrival::follows,
-        demands::{Outcome, Run, Tenure},
+        demands::{Outcome, Run},
     },
     host::{Host, class_of},
     lease::guard::Guard,
@@ -17,8 +16,6 @@ use crate::{
 
 /// Longest wait for a copy. The wait outlasts the replacement of a dead keeper.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Remaining lease from which on an agent must keep serving without a leader, in milliseconds.
-const LASTING_MS: u64 = 30_000;
 
 /// Decides when the acknowledgements of one generation of an agent may leave.
 pub struct CopyBarrier {
@@ -26,7 +23,6 @@ pub struct CopyBarrier {
     run: Run,
     assignment: Arc<Assignment>,
     guard: Guard,
-    epoch: Option<Epoch>,
 }
 
 impl CopyBarrier {
@@ -36,25 +32,15 @@ impl CopyBarrier {
             host: host.clone(),
             run: (id.clone(), assignment.generation),
             assignment: assignment.clone(),
-            epoch: guard.current().map(|lease| lease.epoch),
             guard,
         }
     }
 
-    fn tenure(&self) -> Tenure {
-        let Some(lease) = self.guard.current() else { return Tenure::Ended };
+    /// Returns whether this node still has the agent, and a lease for it.
+    fn is_here(&self) -> bool {
         let (id, generation): &Run = &self.run;
-        if self.host.assigned(id).is_none_or(|now| now.generation != *generation) {
-            let was_fenced: bool = Some(lease.epoch) != self.epoch;
-            return if was_fenced { Tenure::Ended } else { Tenure::HandedOver };
-        }
-        if class_of(&self.assignment) == AgentClass::Pinned {
-            return Tenure::Pinned;
-        }
-        if lease.deadline_ms > boot_ms() + LASTING_MS {
-            return Tenure::Lasting;
-        }
-        Tenure::Renewed(self.host.class_context(AgentClass::Strict).guard.renewed())
+        self.guard.current().is_some()
+            && self.host.assigned(id).is_some_and(|now| now.generation == *generation)
     }
 
     /// Waits until a keeper has all that the agent has written.
@@ -67,6 +53,13 @@ impl CopyBarrier {
             // The owner has asked for no copy, so this is no exception.
             return Outcome::Uncopied;
         }
-        self.host.homes().demands.copy_now(&self.run, limit, || self.tenure()).await
+        let homes = self.host.homes();
+        let outlasts_leader: bool = class_of(&self.assignment) != AgentClass::Strict;
+        let outcome =
+            homes.demands.copy_now(&self.run, limit, outlasts_leader, || self.is_here()).await;
+        if outlasts_leader && homes.demands.is_untold(&self.run) {
+            homes.clone().store_untold().await;
+        }
+        outcome
     }
 }

@@ -97,6 +97,8 @@ pub(crate) struct NodeState {
     pub(crate) disk_growth: DiskGrowth,
     /// Directory of the agents' logs.
     pub(crate) logs: PathBuf,
+    /// Directory with the notes on the progress of the daily upkeep.
+    pub(crate) upkeep: PathBuf,
     /// HOMEs and copies on this node.
     pub(crate) homes: Arc<NodeHomes>,
     /// Files with the agents' secrets.

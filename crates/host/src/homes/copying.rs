@@ -13,8 +13,11 @@ use fleet_proto::home::{
     KnownFiles, SyncEnd, SyncRequest, SyncResponse, SyncStart,
     home_copy_service_client::HomeCopyServiceClient, sync_request::Part,
 };
-use fleet_proto::host::HomeSource;
-use fleet_types::{AgentId, NodeId};
+use fleet_proto::{
+    convert::host::{parse_state_number, state_number},
+    host::HomeSource,
+};
+use fleet_types::{AgentId, NodeId, StateNumber};
 use prost::Message;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +95,7 @@ impl Remote<'_> {
             runtime: self.runtime.into(),
             inherits: self.replaces_newer,
             is_first: false,
+            copy_number: None,
             refuses_damage: self.source.refuses_damage,
             takes_hard_links: abilities.takes_hard_links,
             takes_extended_attributes: abilities.takes_extended_attributes,
@@ -185,6 +189,14 @@ impl NodeHomes {
         Ok(())
     }
 
+    /// Returns the number of the copy here, if a HOME that is behind that copy must not replace it.
+    fn number_to_keep(&self, remote: &Remote<'_>) -> Option<StateNumber> {
+        let given_up =
+            parse_state_number(remote.source.given_up.filter(|_| !remote.replaces_newer)?);
+        let copy = self.copy(remote.agent)?.label;
+        (copy.uid == remote.uid && copy.number() > given_up).then(|| copy.number())
+    }
+
     /// Like [`NodeHomes::update`]. `builds_on_last` says whether the other node may remember its
     /// last response.
     fn update_from(
@@ -202,8 +214,9 @@ impl NodeHomes {
         let mut receiver = store.receive(remote.uid)?;
         let base = if builds_on_last { receiver.base() } else { 0 };
         let is_first = self.copy(remote.agent).is_none();
-        let mut requests =
-            vec![Part::Start(SyncStart { is_first, ..remote.start(base, receiver.abilities()) })];
+        let copy_number = self.number_to_keep(remote).map(state_number);
+        let start = SyncStart { is_first, copy_number, ..remote.start(base, receiver.abilities()) };
+        let mut requests = vec![Part::Start(start)];
         if base == 0 {
             receiver.known(&mut |known: KnownFiles| -> io::Result<()> {
                 requests.push(Part::Known(known));
@@ -229,7 +242,10 @@ impl NodeHomes {
             (label.uid, label.is_final, label.generation, label.origin.line)
                 == (remote.uid, end.r#final, end.generation, end.line)
         });
-        if is_changed || label.is_none_or(|label| label.base != end.base) {
+        if is_changed
+            || label
+                .is_none_or(|it| (it.base, it.epoch, it.round) != (end.base, end.epoch, end.round))
+        {
             receiver.finish_with(|| {
                 // The leader chooses a copy by its label, so a new rank has to be there first.
                 if label.is_some() {

@@ -16,7 +16,10 @@
 //! `room.rs` frees room on the disk, and `marks.rs` marks agents during an operation.
 //! `quiet.rs` answers the calls of `resting.rs` on the node of the agent.
 //! `last_use.rs` remembers when each agent was last used. `checking.rs` reads files back.
+//! `numbers.rs` numbers the states of HOMEs, `untold.rs` stores acknowledgements that the log does
+//! not know of, and `abandoned.rs` examines the HOMEs that a failover has left here.
 
+mod abandoned;
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
 mod checking;
@@ -27,6 +30,7 @@ mod histories;
 pub(crate) mod keeping;
 mod last_use;
 pub(crate) mod marks;
+mod numbers;
 pub(crate) mod pacing;
 mod peers;
 mod purging;
@@ -38,5 +42,6 @@ pub(crate) mod serving;
 mod starts;
 pub(crate) mod table;
 mod turns;
+mod untold;
 mod versions;
 pub(crate) mod writes;

@@ -1,6 +1,6 @@
 //! Chooses the state of a HOME that another node gets.
 
-use fleet_proto::{error::status, home::SyncStart};
+use fleet_proto::{convert::host::parse_state_number, error::status, home::SyncStart};
 use fleet_types::{AgentId, Descent, Fetch, Owner};
 use tonic::{Code, Status};
 
@@ -49,6 +49,15 @@ impl NodeHomes {
             return Ok(Served { state: "copy", generation, descent, is_new: false });
         }
         let is_new = home.is_none();
+        if let Some(theirs) = start.copy_number.map(parse_state_number)
+            && self.numbers.gaps(agent, generation).iter().any(|gap| gap.contains(theirs))
+        {
+            let why = format!(
+                "the HOME on node {} has gone back, and lacks writes of this copy",
+                self.node
+            );
+            return Err(status(Code::FailedPrecondition, "HOME_BEHIND", why, &[]));
+        }
         let generation = if is_new { start.generation } else { generation };
         Ok(Served { state: "home", generation, descent: self.descent(agent), is_new })
     }

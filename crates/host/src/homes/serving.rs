@@ -8,7 +8,7 @@ use std::{
 };
 
 use fleet_home::{Abilities, Index, Watcher, permission::Readers};
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, NodeId, StateNumber};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::{
@@ -42,6 +42,8 @@ pub(crate) const DOWNLOADED: &str = "downloaded";
 pub(crate) struct Remembered {
     /// Number of the answer that made the copy so; 0 if the other node has listed its files.
     pub(crate) base: u64,
+    /// Number of the state in that answer.
+    pub(crate) number: StateNumber,
     pub(crate) index: Index,
     pub(crate) abilities: Abilities,
     /// Time at which that answer began; none if the other node has listed its files.
@@ -50,6 +52,14 @@ pub(crate) struct Remembered {
     pub(crate) quiet: Option<Quiet>,
     /// None unless the latest round has succeeded while the agent ran.
     pub(crate) early_round: Option<EarlyRound>,
+}
+
+impl Remembered {
+    /// Returns the state of a copy whose node has listed its files.
+    pub(crate) fn listed(index: Index, abilities: Abilities) -> Self {
+        let number: StateNumber = StateNumber::default();
+        Self { base: 0, number, index, abilities, synced: None, quiet: None, early_round: None }
+    }
 }
 
 type RoundLock = Arc<tokio::sync::Mutex<()>>;
@@ -146,6 +156,11 @@ impl Serving {
         let (copy, used) = indexes.get_mut(key)?;
         *used = Instant::now();
         visit(copy)
+    }
+
+    /// Returns the number of the state that a copy got last.
+    pub(crate) fn number_of(&self, key: &(AgentId, NodeId)) -> Option<StateNumber> {
+        self.with_copy(key, |copy| Some(copy.number))
     }
 
     /// Returns the times for the next round of a copy that lacks a write.

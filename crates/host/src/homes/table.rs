@@ -11,17 +11,17 @@ use std::{
 use fleet_client::Identity;
 use fleet_home::{CopyLabel, HomeLabel, HomeStore, Homes, Origin, StoreError};
 use fleet_proto::{
-    convert::host::{agent_key, parse_agent},
+    convert::host::{agent_key, gap, parse_agent},
     host::{AgentKey, HomeReport, HomeSource},
 };
 use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    backup_files::BackupFiles, checking::Checks, demands::Demands, fleet_purging::FleetPurges,
-    histories::KnownHistories, keeping::KeptCopies, last_use::LastUses, marks::Marks, peers::Peers,
-    purging::Purges, resting::RestingCopies, room::NodeRoom, serving::Serving, starts::Starts,
-    turns::Turns,
+    abandoned::AbandonedHomes, backup_files::BackupFiles, checking::Checks, demands::Demands,
+    fleet_purging::FleetPurges, histories::KnownHistories, keeping::KeptCopies, last_use::LastUses,
+    marks::Marks, numbers::Numbers, peers::Peers, purging::Purges, resting::RestingCopies,
+    room::NodeRoom, serving::Serving, starts::Starts, turns::Turns, untold::UntoldFile,
 };
 
 /// Copies that this node updates at the same time, and long updates besides them.
@@ -53,6 +53,9 @@ pub(crate) struct NodeHomes {
     known: Mutex<BTreeMap<AgentId, Known>>,
     peers: Arc<Peers>,
     pub(crate) demands: Arc<Demands>,
+    pub(super) untold: UntoldFile,
+    pub(crate) numbers: Numbers,
+    pub(super) abandoned: AbandonedHomes,
     /// Identifies this boot of this node.
     boot: u64,
     /// The agents whose files here the leader calls superseded.
@@ -144,7 +147,11 @@ impl NodeHomes {
         (boot_id, node.0).hash(&mut boot);
         let store: Homes = Homes::new(root).in_cluster(&identity.cluster);
         let peers: Arc<Peers> = Arc::new(Peers::new(identity.clone()));
+        let (untold, untold_runs) = UntoldFile::open(data_dir.join("untold-answers"));
         let homes = Self {
+            untold,
+            numbers: Numbers::default(),
+            abandoned: AbandonedHomes::default(),
             store,
             boot: boot.finish(),
             superseded: Mutex::default(),
@@ -162,7 +169,7 @@ impl NodeHomes {
             last_uses: Arc::new(LastUses::open(data_dir.join("last-uses"))),
             node,
             known: Mutex::default(),
-            demands: Arc::new(Demands::new(peers.clone().asking())),
+            demands: Arc::new(Demands::new(peers.clone().asking(), untold_runs)),
             peers,
             kept: KeptCopies::default(),
             serving: Serving::start(),
@@ -235,6 +242,7 @@ impl NodeHomes {
     pub(crate) fn reread(&self, agent: &AgentId) {
         let store = self.of(agent);
         self.histories.reread(agent, &store);
+        self.numbers.reread(agent, &store);
         // Take the lock first. Otherwise a slow thread could replace newer labels by older ones.
         let mut known = self.known.lock().expect("no holder panics");
         if !self.store.contains(agent) {
@@ -352,6 +360,7 @@ impl NodeHomes {
                     is_damaged: self.is_home_damaged(agent),
                     is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
+                    gaps: self.numbers.gaps(agent, generation).into_iter().map(gap).collect(),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
                     ..HomeReport::default()
                 });
@@ -364,6 +373,8 @@ impl NodeHomes {
                     foreign_uid: label.origin.foreign_uid,
                     generation: label.generation,
                     is_copy: true,
+                    epoch: label.epoch,
+                    round: label.round,
                     r#final: label.is_final,
                     age_ms: u64::try_from(synced.elapsed().as_millis()).unwrap_or(u64::MAX),
                     bytes: label.bytes,

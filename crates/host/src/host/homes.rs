@@ -1,17 +1,19 @@
 //! Tells the copying of HOMEs about the agents on this node.
 
 use std::{
+    path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use fleet_client::Identity;
 use fleet_home::{HomeLabel, Pace, Skip};
 use fleet_process::Freezer;
 use fleet_proto::{
     convert::host::parse_agent,
     host::{Assignment, SyncHomesRequest, SyncHomesResponse},
 };
-use fleet_types::{AgentClass, AgentId, Epoch, FleetName, NodeId};
+use fleet_types::{AgentId, Epoch, FleetName, NodeId};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -23,8 +25,11 @@ use crate::{
         pacing::Pacing,
         table::NodeHomes,
     },
-    host::{Host, class_of},
-    lease::renewal::AnswerHold,
+    host::{
+        Host,
+        upkeep::{self, beginning_after},
+    },
+    lease::renewal::LeaseListener,
 };
 
 /// Pause before the HOME of a stopped agent is fetched again.
@@ -36,19 +41,14 @@ impl Host {
         &self.shared.homes
     }
 
-    /// Returns the means by which the leader keeps acknowledgements from leaving without a copy.
-    pub fn answer_hold(&self) -> Arc<dyn AnswerHold> {
+    /// Returns the acknowledgements of this node, which the renewals of its lease must know of.
+    pub fn lease_listener(&self) -> Arc<dyn LeaseListener> {
         self.homes().demands.clone()
     }
 
-    /// Assumes that the previous daemon has released acknowledgements without a copy.
-    pub(super) fn inherit_answers(&self) {
-        let state = self.state.lock().expect("no holder panics");
-        for (id, assignment) in &state.assignments.agents {
-            if assignment.run && follows(assignment) && class_of(assignment) != AgentClass::Pinned {
-                self.homes().demands.inherit((id.clone(), assignment.generation));
-            }
-        }
+    /// Starts to write the lists of keepers to the log.
+    pub fn write_lists(&self, identity: Identity) {
+        fleet_runtime::spawn(self.homes().demands.clone().write_lists(identity, self.homes().node));
     }
 
     /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.
@@ -61,6 +61,8 @@ impl Host {
     ) -> Result<SyncHomesResponse, AssignError> {
         self.check(request.term, NodeId(request.node_id), Epoch(request.epoch))?;
         let homes = self.homes();
+        homes.numbers.set_epoch(request.epoch);
+        let with_further_writes = homes.examine_abandoned(request.abandoned, |it| self.skipped(it));
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
         homes.serving.readers.set(request.readers);
         let (missing, purged, purged_fleets) = {
@@ -73,12 +75,17 @@ impl Host {
                     || task.is_some_and(|it| !self.shared.observed.is_gone(agent, it.revision))
             };
             if !request.is_undecided {
-                homes.keep(request.copies, is_here);
+                homes.keep(request.copies, |agent| is_here(agent) || homes.is_examined(agent));
                 homes.demands.set_keepers(&request.keepers.unwrap_or_default());
             }
             let assigned = &state.assignments.agents;
-            homes.demands.retain(|(agent, generation)| {
-                assigned.get(agent).is_some_and(|it| it.generation == *generation)
+            homes.demands.retain(|(agent, generation), has_keeper| match assigned.get(agent) {
+                Some(assignment) => assignment.generation == *generation,
+                // A stopped agent has no assignment, and its list must follow its keepers, too.
+                None => {
+                    (has_keeper || request.is_undecided)
+                        && homes.home_label(agent).is_some_and(|it| it.generation == *generation)
+                }
             });
             // A task without an assignment may still be stopping the purged agent.
             let may_run = |agent: &AgentId, below_uid| {
@@ -100,6 +107,7 @@ impl Host {
         if !request.is_undecided {
             homes.note_superseded(&request.superseded, &request.with_losses);
         }
+        fleet_runtime::spawn(homes.clone().store_untold());
         let histories = homes.histories.report(request.histories_version);
         Ok(SyncHomesResponse {
             room: homes.exchange_room(request.room.unwrap_or_default()),
@@ -108,6 +116,7 @@ impl Host {
             purged,
             purged_fleets,
             histories,
+            with_further_writes,
         })
     }
 
@@ -227,12 +236,18 @@ impl Host {
         // A daemon that restarts every day must get to its first reading, too.
         tokio::time::sleep(pause / 24).await;
         loop {
-            for agent in self.homes().names() {
+            // Each daemon goes on where the previous one ended, so that the longest unread is next.
+            let position: PathBuf = self.shared.upkeep.join("read-back");
+            let last =
+                tokio::fs::read_to_string(&position).await.ok().and_then(|it| it.parse().ok());
+            for agent in beginning_after(self.homes().names(), last.as_ref()) {
                 let host = self.clone();
+                let position: PathBuf = position.clone();
                 let (done, ended) = tokio::sync::oneshot::channel::<()>();
                 // The end of the daemon would wait for a thread of the runtime.
                 let reading =
                     std::thread::Builder::new().name("read-back".into()).spawn(move || {
+                        upkeep::note(&position, &agent.to_string());
                         host.read_back_one(&agent);
                         drop(done);
                     });

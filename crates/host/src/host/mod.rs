@@ -19,6 +19,7 @@ mod secrets;
 mod shares;
 pub(crate) mod standstill;
 mod stopping;
+mod upkeep;
 pub(crate) mod versions;
 
 use std::{
@@ -44,7 +45,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentClass, AgentId, ClusterId, Epoch, NodeId, NodeName, PortBlock, PortRange};
 use futures::channel::mpsc;
-use tokio::{sync::watch, task::JoinSet, time::Instant};
+use tokio::{sync::watch, task::JoinSet};
 use tonic::Status;
 
 use crate::{
@@ -67,7 +68,6 @@ use crate::{
         file_sets::FileSets,
         foreign_files::{ForeignFiles, Places},
         home_usage::DiskGrowth,
-        log_cleanup,
         log_watch::PollSchedule,
         memory::{Memory, MemorySettings},
         port_watcher::PortWatcher,
@@ -82,9 +82,6 @@ use crate::{
 
 /// Most orders that can wait for one agent's task.
 const ORDERS_WAITING_MAX: usize = 64;
-/// Pause between cleanups of old logs. The first cleanup also waits this long, so that all agents
-/// are known by then.
-const LOG_CLEANUP_PAUSE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Everything that a host needs to start.
 pub struct HostOptions {
@@ -324,6 +321,7 @@ impl Host {
             crash_histories,
             disk_growth: DiskGrowth::start(Path::new(HOMES), low),
             logs: options.data_dir.join("logs"),
+            upkeep: options.data_dir.join("upkeep"),
             homes: Arc::new(homes),
             secrets: SecretFiles::open(Path::new(SECRETS)),
             file_sets: FileSets { directory: options.data_dir.join("host/files") },
@@ -366,7 +364,6 @@ impl Host {
                 fleet_runtime::spawn(self.clone().restart_when_ended(class));
             }
         }
-        self.inherit_answers();
         Ok(())
     }
 
@@ -394,25 +391,6 @@ impl Host {
         };
         fleet_runtime::spawn(trimmer.run());
         fleet_runtime::spawn(self.shared.rests.clone().run(self.shared.memory.clone()));
-    }
-
-    /// Removes the logs and copies of agents that left long ago. Never returns.
-    async fn remove_old_logs(self) {
-        let mut period =
-            tokio::time::interval_at(Instant::now() + LOG_CLEANUP_PAUSE, LOG_CLEANUP_PAUSE);
-        loop {
-            period.tick().await;
-            let host = self.clone();
-            let removing = tokio::task::spawn_blocking(move || {
-                log_cleanup::remove_old(&host.shared.logs, |agent| {
-                    host.state.lock().expect("no holder panics").agents.contains_key(agent)
-                });
-                host.homes().clean(|agent| host.assigned(agent).is_some());
-            });
-            if let Err(error) = removing.await {
-                tracing::warn!(%error, "cannot remove old logs and copies");
-            }
-        }
     }
 
     /// Returns the tools for the agents of a class.

@@ -14,7 +14,7 @@ use fleet_guard::Status;
 use fleet_process::{EgressLease, Group};
 use fleet_runtime::clock::boot_ms;
 use fleet_types::{AgentClass, Epoch};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use crate::lease::Lease;
 
@@ -33,8 +33,6 @@ struct Shared {
     stream: Mutex<Option<BufReader<UnixStream>>>,
     lease: Mutex<Option<Lease>>,
     lease_changed: Condvar,
-    /// Time at which the leader last granted a lease to this daemon.
-    renewed: Mutex<Option<Instant>>,
     announced: watch::Sender<Option<Lease>>,
     lacks: watch::Sender<Lacks>,
     leases_egress: bool,
@@ -236,7 +234,6 @@ impl Guard {
             stream: Mutex::new(None),
             lease: Mutex::new(None),
             lease_changed: Condvar::new(),
-            renewed: Mutex::new(None),
             announced: watch::channel(None).0,
             lacks: watch::channel(Lacks::default()).0,
             leases_egress: leases_egress && class == AgentClass::Strict,
@@ -255,11 +252,6 @@ impl Guard {
     /// Returns what the guard cannot do. The value can change when the guard restarts.
     pub fn lacks(&self) -> watch::Receiver<Lacks> {
         self.shared.lacks.subscribe()
-    }
-
-    /// Returns the time at which the leader last granted a lease to this daemon.
-    pub(crate) fn renewed(&self) -> Option<Instant> {
-        *self.shared.renewed.lock().expect("no holder panics")
     }
 
     /// Returns the class of agents that this guard supervises.
@@ -305,7 +297,6 @@ impl Guard {
                 Some(held) => {
                     self.shared.hold(Some(held));
                     self.shared.extend_egress(held);
-                    *self.shared.renewed.lock().expect("no holder panics") = Some(Instant::now());
                     self.shared.announced.send_replace(Some(held));
                     // The lease may have ended already. Wake the watching thread, so that it
                     // announces the end.

@@ -28,18 +28,24 @@ use tonic::{Status, transport::Channel};
 
 use crate::{lease::guard::Guard, node::disk::DiskProbe};
 
-/// Keeps acknowledgements from leaving without a copy while the leader prepares a fence.
-///
-/// The orders come with the grants, because a node that takes no calls still gets those.
-pub trait AnswerHold: Send + Sync {
-    /// Follows the latest grant. `hold` is the number of the leader's order, or 0 for none.
-    fn follow(&self, hold: u64, is_doubted: bool);
+/// The facts of a grant that outlast the renewal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The renewed epoch.
+    pub epoch: Epoch,
+    /// The voter that has answered, with the address of its lease port.
+    pub voter: (NodeId, String),
+    /// True if the log can store lists of keepers.
+    pub has_lists: bool,
+}
 
-    /// Returns the order in force, and the number of agents with answers that no keeper has.
-    fn confirmed(&self) -> (u64, u32);
+/// Takes part in the renewals of the lease, which go on while the node takes no calls.
+pub trait LeaseListener: Send + Sync {
+    /// Adds the news about acknowledgements to a request, which `is_own` or that of another class.
+    fn describe(&self, request: &mut RenewRequest, is_own: bool);
 
-    /// Returns the value for `RenewRequest.overdue_agents`.
-    fn overdue(&self) -> Vec<String>;
+    /// Learns that the latest request for the node's own lease is granted.
+    fn follow(&self, grant: Grant);
 }
 
 /// Everything that the renewal thread needs.
@@ -58,8 +64,8 @@ pub struct Renewal {
     pub guard: Guard,
     /// State of the disks. If they accept no writes, the lease is not renewed.
     pub disk: DiskProbe,
-    /// Holds acknowledgements back for the leader.
-    pub answers: Arc<dyn AnswerHold>,
+    /// The acknowledgements of this node.
+    pub answers: Arc<dyn LeaseListener>,
     /// Receives each epoch that the leader refuses to renew.
     pub refused: mpsc::Sender<Epoch>,
     /// Length of the node's own lease, in milliseconds. The leader grants a longer lease while the
@@ -82,7 +88,8 @@ const CALLS_PER_PERIOD: u32 = 4;
 
 enum Answer {
     Granted {
-        leader: NodeId,
+        /// The member that has answered, with the address of its lease port.
+        voter: (NodeId, String),
         grant: RenewResponse,
     },
     Refused,
@@ -171,10 +178,13 @@ impl Renewal {
             let members = self.members.borrow().clone();
             let answer = self.ask(&mut channels, &members, leader, request).await;
             match answer {
-                Answer::Granted { leader: granter, grant } => {
-                    leader = Some(granter);
+                Answer::Granted { voter, grant } => {
+                    leader = Some(voter.0);
                     unanswered.clear();
                     self.take(epoch, grant);
+                    if is_own {
+                        self.answers.follow(Grant { epoch, voter, has_lists: grant.has_lists });
+                    }
                 }
                 Answer::Refused => {
                     leader = None;
@@ -195,16 +205,10 @@ impl Renewal {
     }
 
     fn request(&self, epoch: Epoch, nonce: u64) -> RenewRequest {
-        let (holds_answers, uncopied_agents) = self.answers.confirmed();
-        RenewRequest {
-            node_id: self.node.0,
-            epoch: epoch.0,
-            nonce,
-            relayed: false,
-            holds_answers,
-            uncopied_agents,
-            overdue_agents: self.answers.overdue(),
-        }
+        let mut request =
+            RenewRequest { node_id: self.node.0, epoch: epoch.0, nonce, ..RenewRequest::default() };
+        self.answers.describe(&mut request, self.guard.class() == AgentClass::Strict);
+        request
     }
 
     /// Tells all members why this node does not renew. Waits for no answer, because the next period
@@ -261,17 +265,13 @@ impl Renewal {
     /// Passes a granted lease to the guard. If it is the node's own lease, its length goes to the
     /// other classes.
     fn take(&self, epoch: Epoch, grant: RenewResponse) {
-        let RenewResponse { nonce, lease_ms, hold_answers, is_doubted, .. } = grant;
+        let RenewResponse { nonce, lease_ms, .. } = grant;
         let class = self.guard.class();
         let is_own = class == AgentClass::Strict;
         let usual_ms = class.lease_ms(self.timing.lease_ms);
         let granted_ms = if is_own { lease_ms } else { lease_ms.max(usual_ms) };
         if granted_ms > usual_ms {
             self.guard.raise(granted_ms);
-        }
-        if is_own {
-            // The hold comes first, because a renewal lets overdue acknowledgements leave.
-            self.answers.follow(hold_answers, is_doubted);
         }
         self.guard.grant(nonce, epoch, granted_ms);
         if is_own {
@@ -325,7 +325,9 @@ impl Renewal {
         let mut tried: Vec<String> = Vec::new();
         while let Some((member, answer)) = calls.next().await {
             match answer {
-                Ok((leader, grant)) => return Answer::Granted { leader, grant },
+                Ok((node, grant)) => {
+                    return Answer::Granted { voter: (node, member.lease_address.clone()), grant };
+                }
                 Err(status) if is_refusal(&status) => return Answer::Refused,
                 Err(status) => {
                     let Member { node_id, lease_address, .. } = member;

@@ -550,6 +550,7 @@ pub fn agent(state: &core::State, agent: &core::Agent) -> v1::Agent {
         ignored_environment: Vec::new(),
         home_copies: Vec::new(),
         uncopied_answers: None,
+        newer_home_node: String::new(),
         waits_for_home: core::scheduler::pending::waits_for_home(agent),
         etag: agent.stated.0.to_string(),
         change_pending: !pending_fields.is_empty(),

@@ -1,7 +1,7 @@
 //! Conversions between plain values and the messages of the leader and the agent hosts.
 
 use fleet_core as core;
-use fleet_types::{AgentId, InvalidName};
+use fleet_types::{AgentId, Gap, InvalidName, StateNumber};
 
 use crate::host;
 
@@ -76,4 +76,25 @@ pub fn assignment(
         file_sets: file_sets.filter(|digest| !digest.is_empty()).map(str::to_owned).collect(),
         definition: agent.rolled.0,
     })
+}
+
+/// Converts the number of a state of a HOME.
+pub fn state_number(StateNumber { generation, epoch, round }: StateNumber) -> host::StateNumber {
+    host::StateNumber { generation, epoch, round }
+}
+
+/// Parses the number of a state of a HOME.
+pub fn parse_state_number(number: host::StateNumber) -> StateNumber {
+    StateNumber { generation: number.generation, epoch: number.epoch, round: number.round }
+}
+
+/// Converts numbers that a HOME has skipped.
+pub fn gap(gap: Gap) -> host::Gap {
+    host::Gap { after: Some(state_number(gap.after)), before: Some(state_number(gap.before)) }
+}
+
+/// Parses numbers that a HOME has skipped.
+pub fn parse_gap(gap: &host::Gap) -> Gap {
+    let parse = |number: Option<host::StateNumber>| parse_state_number(number.unwrap_or_default());
+    Gap { after: parse(gap.after), before: parse(gap.before) }
 }

@@ -398,7 +398,13 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
         }
         EventKind::HomeLost => {
             let node = event.node.map_or_else(String::new, |node| node_name(state, node));
-            ("HOME_LOST", format!("{node} lacks its HOME, so it looks for a copy"))
+            ("HOME_LOST", format!("{node} lacks its newest HOME, so it looks for a copy"))
+        }
+        EventKind::NewerStateFound => {
+            let node = event.node.map_or_else(String::new, |node| node_name(state, node));
+            let way =
+                "`fleet-cluster agent home list` shows that state, and `agent home export` gets it";
+            ("HOME_WRITES_FOUND", format!("{node} is back with writes that its HOME lacks; {way}"))
         }
         _ => ("HOME_ACCEPTED", "an operator lets it start with any copy of its HOME".into()),
     }
@@ -466,6 +472,7 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         EventKind::HomeLeftBehind
         | EventKind::HomeCopyUsed { .. }
         | EventKind::HomeAccepted
+        | EventKind::NewerStateFound
         | EventKind::HomeLost => about_home(state, event),
         EventKind::AgentChanged { .. }
         | EventKind::ChangeStopped { .. }

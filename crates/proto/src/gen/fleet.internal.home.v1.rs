@@ -171,6 +171,10 @@ pub struct SyncStart {
     /// If the node has only a copy, it reads that copy back, and serves no damaged one.
     #[prost(bool, tag = "31")]
     pub refuses_damage: bool,
+    /// Number of the caller's copy. The call fails with the reason HOME_BEHIND if the HOME lacks writes
+    /// of that copy. Absent if the HOME may replace the copy anyway.
+    #[prost(message, optional, tag = "32")]
+    pub copy_number: ::core::option::Option<super::super::host::v1::StateNumber>,
 }
 impl ::prost::Name for SyncStart {
     const NAME: &'static str = "SyncStart";
@@ -459,6 +463,12 @@ pub struct SyncEnd {
     /// Digest of all paths and contents that the copy has after this response; unset before 0.6.0.
     #[prost(fixed64, optional, tag = "30")]
     pub digest: ::core::option::Option<u64>,
+    /// `epoch` of the number of this state.
+    #[prost(uint64, tag = "31")]
+    pub epoch: u64,
+    /// `round` of the number of this state; 0 if the state has no number.
+    #[prost(uint64, tag = "32")]
+    pub round: u64,
 }
 impl ::prost::Name for SyncEnd {
     const NAME: &'static str = "SyncEnd";

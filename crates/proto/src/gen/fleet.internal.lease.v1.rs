@@ -14,17 +14,20 @@ pub struct RenewRequest {
     /// True if a voter forwards the request for a node that cannot reach the leader.
     #[prost(bool, tag = "4")]
     pub relayed: bool,
-    /// `hold_answers` of the latest grant.
+    /// `hold_answers` of the latest grant. Only nodes before release 0.7.0 set it.
     #[prost(uint64, tag = "5")]
     pub holds_answers: u64,
-    /// Number of agents that may have acknowledged a message which no keeper has. Counts only
-    /// together with `holds_answers`.
+    /// Number of agents that may have acknowledged a message which no keeper has. Always 1 since
+    /// release 0.7.0.
     #[prost(uint32, tag = "6")]
     pub uncopied_agents: u32,
     /// The agents whose acknowledgements have left without a copy or are about to, as FLEET/AGENT. "\*"
-    /// stands for too many agents to name.
+    /// stands for too many agents to name. Empty while the node stores lists.
     #[prost(string, repeated, tag = "7")]
     pub overdue_agents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Time by which the leader's regular call to the node is late, in milliseconds.
+    #[prost(uint64, tag = "8")]
+    pub uncalled_ms: u64,
 }
 impl ::prost::Name for RenewRequest {
     const NAME: &'static str = "RenewRequest";
@@ -50,13 +53,16 @@ pub struct RenewResponse {
     /// The node subtracts its safety margin from this length.
     #[prost(uint64, tag = "3")]
     pub lease_ms: u64,
-    /// Number of an order to release no acknowledgement without a copy; 0 for none.
+    /// Number of an order to release no acknowledgement without a copy. Only leaders before release
+    /// 0.7.0 set it.
     #[prost(uint64, tag = "4")]
     pub hold_answers: u64,
-    /// True if a call to the node has just failed, so that such an order may follow. The node holds
-    /// acknowledgements without a copy back meanwhile.
+    /// True if such an order may follow. Only leaders before release 0.7.0 set it.
     #[prost(bool, tag = "5")]
     pub is_doubted: bool,
+    /// True if all voters can store lists of keepers.
+    #[prost(bool, tag = "6")]
+    pub has_lists: bool,
 }
 impl ::prost::Name for RenewResponse {
     const NAME: &'static str = "RenewResponse";
@@ -66,6 +72,78 @@ impl ::prost::Name for RenewResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.lease.v1.RenewResponse".into()
+    }
+}
+/// Request for LeaseService.StoreLists.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoreListsRequest {
+    /// Number of the node of the agents.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// Epoch of that node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Number that rises with each call in this epoch.
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
+    /// True if a voter forwards the request for a node that cannot reach the leader.
+    #[prost(bool, tag = "4")]
+    pub relayed: bool,
+    /// The new lists: at most 1,000.
+    #[prost(message, repeated, tag = "5")]
+    pub lists: ::prost::alloc::vec::Vec<WantedList>,
+}
+impl ::prost::Name for StoreListsRequest {
+    const NAME: &'static str = "StoreListsRequest";
+    const PACKAGE: &'static str = "fleet.internal.lease.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.lease.v1.StoreListsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.lease.v1.StoreListsRequest".into()
+    }
+}
+/// The keepers that have every acknowledged write of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WantedList {
+    /// The agent, as FLEET/AGENT.
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Generation of the agent.
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// Numbers of the keepers.
+    #[prost(uint64, repeated, tag = "3")]
+    pub node_ids: ::prost::alloc::vec::Vec<u64>,
+    /// Time for which an acknowledgement that needs this list has waited, in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub waited_ms: u64,
+}
+impl ::prost::Name for WantedList {
+    const NAME: &'static str = "WantedList";
+    const PACKAGE: &'static str = "fleet.internal.lease.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.lease.v1.WantedList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.lease.v1.WantedList".into()
+    }
+}
+/// Response of LeaseService.StoreLists.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoreListsResponse {
+    /// For each list of the request, whether the log has it now. The node asks again for the others.
+    #[prost(bool, repeated, tag = "1")]
+    pub is_stored: ::prost::alloc::vec::Vec<bool>,
+}
+impl ::prost::Name for StoreListsResponse {
+    const NAME: &'static str = "StoreListsResponse";
+    const PACKAGE: &'static str = "fleet.internal.lease.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.lease.v1.StoreListsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.lease.v1.StoreListsResponse".into()
     }
 }
 /// Request for LeaseService.ReportFault.
@@ -251,6 +329,34 @@ pub mod lease_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Stores in the log which keepers have every acknowledged write of the calling node's agents.
+        pub async fn store_lists(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StoreListsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StoreListsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.lease.v1.LeaseService/StoreLists",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("fleet.internal.lease.v1.LeaseService", "StoreLists"),
+                );
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
     }
 }
 /// Generated server implementations.
@@ -280,6 +386,14 @@ pub mod lease_service_server {
             request: tonic::Request<super::ReportFaultRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportFaultResponse>,
+            tonic::Status,
+        >;
+        /// Stores in the log which keepers have every acknowledged write of the calling node's agents.
+        async fn store_lists(
+            &self,
+            request: tonic::Request<super::StoreListsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StoreListsResponse>,
             tonic::Status,
         >;
     }
@@ -451,6 +565,51 @@ pub mod lease_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.internal.lease.v1.LeaseService/StoreLists" => {
+                    #[allow(non_camel_case_types)]
+                    struct StoreListsSvc<T: LeaseService>(pub Arc<T>);
+                    impl<
+                        T: LeaseService,
+                    > tonic::server::UnaryService<super::StoreListsRequest>
+                    for StoreListsSvc<T> {
+                        type Response = super::StoreListsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StoreListsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LeaseService>::store_lists(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StoreListsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -496,4 +655,6 @@ crate::codec::messages_of_calls!(
     RenewResponse,
     ReportFaultRequest,
     ReportFaultResponse,
+    StoreListsRequest,
+    StoreListsResponse,
 );

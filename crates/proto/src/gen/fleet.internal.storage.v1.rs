@@ -1800,6 +1800,9 @@ pub struct NodeRecord {
     /// The leader's judgement of the node. Absent if the node has never failed.
     #[prost(message, optional, tag = "51")]
     pub health: ::core::option::Option<Health>,
+    /// True from the decision to fence a sick node until that fence.
+    #[prost(bool, tag = "52")]
+    pub is_revoked: bool,
 }
 impl ::prost::Name for NodeRecord {
     const NAME: &'static str = "NodeRecord";
@@ -2813,7 +2816,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 210, 211, 212, 213, 214"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2907,6 +2910,9 @@ pub mod event_record {
         /// The node no longer has the agent's HOME.
         #[prost(bool, tag = "34")]
         HomeLost(bool),
+        /// The node has returned with writes that the agent's HOME lacks.
+        #[prost(bool, tag = "1300")]
+        NewerStateFound(bool),
         /// A change stopped without a failed trial.
         #[prost(message, tag = "90")]
         ChangeHeld(super::ChangeHeld),
@@ -4396,7 +4402,7 @@ impl ::prost::Name for Suspension {
     }
 }
 /// The writes of an agent that are at risk, or lost.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Writes {
     /// The newest HOME may have acknowledged writes that no copy has.
     #[prost(bool, tag = "1")]
@@ -4410,6 +4416,15 @@ pub struct Writes {
     /// The generation for which an operator has accepted any copy.
     #[prost(uint64, tag = "4")]
     pub accepted: u64,
+    /// The keepers that have every acknowledged write. Absent if they are unknown.
+    #[prost(message, optional, tag = "5")]
+    pub list: ::core::option::Option<CopyList>,
+    /// The node that has returned with writes which the agent lacks.
+    #[prost(uint64, optional, tag = "6")]
+    pub newer_node: ::core::option::Option<u64>,
+    /// Number of the latest state with such writes.
+    #[prost(message, optional, tag = "7")]
+    pub given_up: ::core::option::Option<StateNumber>,
 }
 impl ::prost::Name for Writes {
     const NAME: &'static str = "Writes";
@@ -4419,6 +4434,58 @@ impl ::prost::Name for Writes {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Writes".into()
+    }
+}
+/// The keepers that have every acknowledged write of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyList {
+    /// Generation under which the agent's node stored the list; 0 before any acknowledgement.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// Epoch in which that node stored the list.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Number of that node's call.
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
+    /// The keepers.
+    #[prost(uint64, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<u64>,
+    /// The HOME of that generation is gone, or has gone back.
+    #[prost(bool, tag = "5")]
+    pub is_home_lost: bool,
+}
+impl ::prost::Name for CopyList {
+    const NAME: &'static str = "CopyList";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.CopyList".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.CopyList".into()
+    }
+}
+/// The number of a state of a HOME.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateNumber {
+    /// Generation of the agent.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// Epoch of its node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Count of the states in that epoch.
+    #[prost(uint64, tag = "3")]
+    pub round: u64,
+}
+impl ::prost::Name for StateNumber {
+    const NAME: &'static str = "StateNumber";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.StateNumber".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.StateNumber".into()
     }
 }
 /// Makes a node the last choice for a kind of agents.
@@ -4597,7 +4664,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1202, 1201, 1200, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1202, 1201, 1200, 1300, 1301, 1302, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4795,6 +4862,15 @@ pub mod command {
         /// Since rules 12.
         #[prost(message, tag = "1200")]
         NoteWrites(super::NoteWrites),
+        /// Since rules 13.
+        #[prost(message, tag = "1300")]
+        SetCopyLists(super::SetCopyLists),
+        /// Since rules 13.
+        #[prost(message, tag = "1301")]
+        NoteNewerStates(super::NoteNewerStates),
+        /// Since rules 13.
+        #[prost(message, tag = "1302")]
+        RevokeLease(super::RevokeLease),
         /// Begins the replacement of a HOME.
         #[prost(message, tag = "782")]
         ReplaceHome(super::ReplaceHome),
@@ -6515,6 +6591,127 @@ impl ::prost::Name for NoteWrites {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.NoteWrites".into()
+    }
+}
+/// Replaces the lists of keepers of the agents on a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetCopyLists {
+    /// The node of the agents.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch of that node.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Number of that node's call.
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
+    /// The lists.
+    #[prost(message, repeated, tag = "4")]
+    pub lists: ::prost::alloc::vec::Vec<set_copy_lists::List>,
+}
+/// Nested message and enum types in `SetCopyLists`.
+pub mod set_copy_lists {
+    /// The new list of one agent.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct List {
+        /// The agent.
+        #[prost(message, optional, tag = "1")]
+        pub agent: ::core::option::Option<super::AgentRef>,
+        /// Its generation.
+        #[prost(uint64, tag = "2")]
+        pub generation: u64,
+        /// The keepers that have every acknowledged write.
+        #[prost(uint64, repeated, tag = "3")]
+        pub nodes: ::prost::alloc::vec::Vec<u64>,
+    }
+    impl ::prost::Name for List {
+        const NAME: &'static str = "List";
+        const PACKAGE: &'static str = "fleet.internal.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.internal.storage.v1.SetCopyLists.List".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.internal.storage.v1.SetCopyLists.List".into()
+        }
+    }
+}
+impl ::prost::Name for SetCopyLists {
+    const NAME: &'static str = "SetCopyLists";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SetCopyLists".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SetCopyLists".into()
+    }
+}
+/// Records states of HOMEs with writes that their agents have gone on without.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteNewerStates {
+    /// The states.
+    #[prost(message, repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<note_newer_states::State>,
+}
+/// Nested message and enum types in `NoteNewerStates`.
+pub mod note_newer_states {
+    /// One such state.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct State {
+        /// The agent.
+        #[prost(message, optional, tag = "1")]
+        pub agent: ::core::option::Option<super::AgentRef>,
+        /// Its present generation.
+        #[prost(uint64, tag = "2")]
+        pub generation: u64,
+        /// The node that has the state.
+        #[prost(uint64, tag = "3")]
+        pub node: u64,
+        /// Number of the state.
+        #[prost(message, optional, tag = "4")]
+        pub number: ::core::option::Option<super::StateNumber>,
+        /// The agent may have acknowledged the writes.
+        #[prost(bool, tag = "5")]
+        pub is_loss: bool,
+    }
+    impl ::prost::Name for State {
+        const NAME: &'static str = "State";
+        const PACKAGE: &'static str = "fleet.internal.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.internal.storage.v1.NoteNewerStates.State".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.internal.storage.v1.NoteNewerStates.State".into()
+        }
+    }
+}
+impl ::prost::Name for NoteNewerStates {
+    const NAME: &'static str = "NoteNewerStates";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NoteNewerStates".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NoteNewerStates".into()
+    }
+}
+/// Takes the lease from a sick node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeLease {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Epoch whose lease ends.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+}
+impl ::prost::Name for RevokeLease {
+    const NAME: &'static str = "RevokeLease";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RevokeLease".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RevokeLease".into()
     }
 }
 /// Replaces the bans of a node.

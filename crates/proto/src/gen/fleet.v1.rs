@@ -4659,6 +4659,10 @@ pub struct Agent {
     /// Acknowledgements that have left before a second node had their cause. Absent if there are none.
     #[prost(message, optional, tag = "263")]
     pub uncopied_answers: ::core::option::Option<UncopiedAnswers>,
+    /// Display name of a node that has returned with writes which the agent's HOME lacks. Empty if there
+    /// is none, or after HomeService.DismissLoss. Output only.
+    #[prost(string, tag = "1300")]
+    pub newer_home_node: ::prost::alloc::string::String,
     /// Identifies the agent's definition. ChangeService.UpdateAgent compares it.
     #[prost(string, tag = "19")]
     pub etag: ::prost::alloc::string::String,
@@ -5466,6 +5470,9 @@ pub struct HomeCopy {
     /// pipe or device)". After ten paths, a last entry counts the others.
     #[prost(string, repeated, tag = "6")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the log lists this node as having every write that the agent has acknowledged.
+    #[prost(bool, tag = "7")]
+    pub is_listed: bool,
 }
 impl ::prost::Name for HomeCopy {
     const NAME: &'static str = "HomeCopy";
@@ -20950,6 +20957,10 @@ pub struct Problem {
     /// Time of the latest failure, for a problem that counts failed tasks. Absent for other problems.
     #[prost(message, optional, tag = "75")]
     pub last_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True if the agent has gone on without writes that it may have acknowledged. Without it,
+    /// ANSWERS_UNCOPIED is only a risk, which ends when a keeper has caught up.
+    #[prost(bool, tag = "1300")]
+    pub is_loss: bool,
 }
 /// Nested message and enum types in `Problem`.
 pub mod problem {
@@ -24740,7 +24751,7 @@ pub struct Event {
     /// Stable code of the event.
     ///
     /// One of AGENT_PLACED, AGENT_PENDING, AGENT_EVICTED, AGENT_KEPT, AGENT_DELETED, HOME_LEFT_BEHIND,
-    /// HOME_COPY_USED, HOME_ACCEPTED, HOME_LOST,
+    /// HOME_COPY_USED, HOME_ACCEPTED, HOME_LOST, HOME_WRITES_FOUND,
     /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE,
     /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,

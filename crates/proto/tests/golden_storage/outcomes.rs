@@ -1,12 +1,15 @@
 //! Examples of apply rules 12: uncopied and lost writes, bans, and tries of parked agents.
-//! The claims with parts are of rules 13.
+//! The claims with parts and the lists of keepers are of rules 13.
 
 use fleet_core::{
     Cause, EvictAgents, HomePlan, MovePolicy, Operation as Op, PlaceAgents, Record, SetMovePolicy,
-    commands::{ClaimFleets, NoteWrites, SetBans, SetCompatibility, WantedClaim, WritesNote},
-    model::{AgentKind, Ban, Bounds, Claim, ClaimedPart, Tenancy, Writes},
+    commands::{
+        ClaimFleets, NewList, NewerState, NoteNewerStates, NoteWrites, RevokeLease, SetBans,
+        SetCompatibility, SetCopyLists, WantedClaim, WritesNote,
+    },
+    model::{AgentKind, Ban, Bounds, Claim, ClaimedPart, CopyList, Tenancy, Writes},
 };
-use fleet_types::{Epoch, Generation, NodeId, Revision, Timestamp};
+use fleet_types::{Epoch, Generation, NodeId, Revision, StateNumber, Timestamp};
 
 use super::agent;
 
@@ -23,6 +26,7 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         are_uncopied: true,
         loss: Some((NodeId(5), Timestamp(8))),
         accepted: Generation(3),
+        ..Writes::default()
     };
     let claim =
         Claim { digest: 7, since: Revision(8), written: Revision(9), group: 6, ..Claim::default() };
@@ -40,7 +44,7 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         match &mut record {
             Record::Node(node) => node.health.bans = bans(),
             Record::Cluster(cluster) => cluster.moves.retries_parked = true,
-            Record::Agent(agent) => agent.writes = Some(writes.into()),
+            Record::Agent(agent) => agent.writes = Some(writes.clone().into()),
             Record::Fleet(fleet) => {
                 fleet.models.bounds = Some(Bounds { shares: 2, ..Bounds::default() })
             }
@@ -48,7 +52,35 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         }
         Some(record)
     });
-    changed.chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
+    changed
+        .chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
+        .chain(records_with_lists())
+}
+
+const NUMBER: StateNumber = StateNumber { generation: 3, epoch: 2, round: 38 };
+
+fn records_with_lists() -> impl Iterator<Item = Record> {
+    let list = CopyList {
+        generation: Generation(3),
+        epoch: Epoch(2),
+        stamp: 9,
+        nodes: vec![NodeId(6)],
+        is_home_lost: true,
+    };
+    let writes = Writes {
+        list: Some(list),
+        newer_on: Some(NodeId(7)),
+        given_up: NUMBER,
+        ..Writes::default()
+    };
+    super::records().into_iter().filter_map(move |mut record| {
+        match &mut record {
+            Record::Node(node) => node.is_revoked = true,
+            Record::Agent(agent) => agent.writes = Some(writes.clone().into()),
+            _ => return None,
+        }
+        Some(record)
+    })
 }
 
 pub fn operations() -> Vec<Op> {
@@ -79,5 +111,25 @@ pub fn operations() -> Vec<Op> {
             ..Default::default()
         }),
         claim([(1, 2), (3, 4)].into()),
+        Op::SetCopyLists(SetCopyLists {
+            node: NodeId(5),
+            epoch: Epoch(2),
+            stamp: 9,
+            lists: vec![NewList {
+                agent: agent(),
+                generation: Generation(3),
+                nodes: vec![NodeId(6)],
+            }],
+        }),
+        Op::NoteNewerStates(NoteNewerStates {
+            states: vec![NewerState {
+                agent: agent(),
+                generation: Generation(3),
+                node: NodeId(7),
+                number: NUMBER,
+                is_loss: true,
+            }],
+        }),
+        Op::RevokeLease(RevokeLease { node: NodeId(5), epoch: Epoch(2) }),
     ]
 }

@@ -452,13 +452,14 @@ impl Daemon {
                 epoch: epochs.clone(),
                 guard,
                 disk: host.disk().clone(),
-                answers: host.answer_hold(),
+                answers: host.lease_listener(),
                 refused: refused.clone(),
                 own_ms: own_ms.clone(),
                 watchdog: self.watchdog.clone(),
             }
             .start()?;
         }
+        host.write_lists(self.identity.clone());
         let session = Session {
             identity: self.identity.clone(),
             host: host.clone(),

@@ -56,6 +56,8 @@ impl Disk {
     /// Returns what the host reports to the leader.
     pub(super) fn reports(&self, node: NodeId, present: u32) -> Vec<KnownHome> {
         let report = |(held, is_copy): (&Held, bool)| KnownHome {
+            round: (0, 0),
+            is_behind: false,
             node,
             owner: held.standing(present).owner,
             generation: Generation(held.generation),

@@ -52,6 +52,8 @@ impl World {
             for (files, is_copy) in [(disk.home, false), (disk.copy, true)] {
                 let Some(files) = files else { continue };
                 let home = KnownHome {
+                    round: (0, 0),
+                    is_behind: false,
                     node: machine.id,
                     owner: Owner::Present,
                     generation: Generation(files.generation),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_host::rules::{CopyOutcome, Demands, Tenure};
+use fleet_host::rules::{CopyOutcome, Demands};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
 use futures::FutureExt;
@@ -70,9 +70,9 @@ impl World {
     }
 
     /// Returns the table with which a node asks its keepers for rounds.
-    pub(super) fn demands_of(self: &Arc<Self>, node: NodeId) -> Demands {
+    pub(super) fn demands_of(self: &Arc<Self>, node: NodeId) -> Arc<Demands> {
         let world = self.clone();
-        Demands::new(Box::new(move |keeper, run| {
+        let ask = Box::new(move |keeper: &(NodeId, String), run: &(AgentId, u64)| {
             let world = world.clone();
             let (keeper, address) = keeper.clone();
             let (id, generation) = run.clone();
@@ -89,7 +89,26 @@ impl World {
                 false
             };
             round.boxed()
-        }))
+        });
+        let demands = Arc::new(Demands::new(ask, BTreeSet::new()));
+        let daemon = (Arc::downgrade(&demands), clock::raw_ms());
+        self.daemons.lock().expect("no holder panics").insert(node, daemon);
+        demands
+    }
+
+    /// Tells the daemon on `source` that a keeper has applied a round which began at `began_ms`.
+    pub(super) fn note_applied(
+        &self,
+        source: NodeId,
+        run: &(AgentId, u64),
+        keeper: NodeId,
+        began_ms: u64,
+    ) {
+        let daemon = self.daemons.lock().expect("no holder panics").get(&source).cloned();
+        let daemon = daemon.filter(|(_, started_ms)| *started_ms <= began_ms);
+        if let Some(demands) = daemon.and_then(|(demands, _)| demands.upgrade()) {
+            demands.note_applied_round(run, keeper);
+        }
     }
 }
 
@@ -114,6 +133,14 @@ impl ScriptedHost {
         }
     }
 
+    /// Lets an acknowledgement of an agent wait by the rules of the real host.
+    pub(crate) async fn acknowledge(&self, id: &AgentId) -> CopyOutcome {
+        let generation = || self.assigned(id).map(|it| it.generation);
+        let Some(began_with) = generation() else { return CopyOutcome::Lost };
+        let is_here = || generation() == Some(began_with);
+        self.demands.copy_now(&(id.clone(), began_with), COPY_WAIT, false, is_here).await
+    }
+
     /// Makes one write, and acknowledges it by the rules of the real host.
     pub(super) async fn write(self, id: AgentId, process: Process) -> Option<()> {
         let number = self.world.records().get_mut(&id).map(|record| {
@@ -121,12 +148,10 @@ impl ScriptedHost {
             record.writes
         })?;
         self.world.homes().files.get_mut(&(self.me.node, id.clone()))?.writes.insert(number);
-        let run = (id, process.started_with.generation);
-        let copying =
-            self.demands.copy_now(&run, COPY_WAIT, || Tenure::Renewed(self.state().renewed));
-        let outcome = process.ended.run_until_cancelled(copying).await?;
+        let outcome = process.ended.run_until_cancelled(self.acknowledge(&id)).await?;
+        (outcome != CopyOutcome::Lost).then_some(())?;
         let mut records = self.world.records();
-        let record = records.get_mut(&run.0)?;
+        let record = records.get_mut(&id)?;
         record.acknowledged.insert(number);
         record.answered_ms = clock::raw_ms();
         if outcome != CopyOutcome::Copied {

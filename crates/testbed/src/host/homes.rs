@@ -29,6 +29,8 @@ pub(crate) struct Files {
     /// Time at which the latest update of a copy began; none for a HOME.
     pub(crate) copied_ms: Option<u64>,
     is_final: bool,
+    /// False for the empty copy of an agent that has never run.
+    has_run: bool,
     pub(crate) writes: BTreeSet<usize>,
     pub(crate) is_damaged: bool,
     /// True once the node has read the damage, so that the next round repairs it.
@@ -73,7 +75,11 @@ impl World {
         source: &HomeSource,
     ) -> Result<(), &'static str> {
         let node = NodeId(source.node_id);
-        if self.silent.borrow().contains(&node) || !self.switch.reaches(reader, &source.address) {
+        let is_blocked = self.sickness.borrow().get(&node).is_some_and(|it| it.is_blocked);
+        if is_blocked
+            || self.silent.borrow().contains(&node)
+            || !self.switch.reaches(reader, &source.address)
+        {
             return Err("no answer");
         }
         let key = Some(agent_key(id));
@@ -120,6 +126,14 @@ impl World {
                 return None;
             }
             copy.is_damaged |= own.is_some_and(|it| it.is_damaged && !it.is_damage_known);
+            if let Some(began_ms) = copy.copied_ms.filter(|_| copy.has_run) {
+                self.note_applied(
+                    NodeId(source.node_id),
+                    &(id.clone(), copy.generation),
+                    keeper,
+                    began_ms,
+                );
+            }
             files.insert(key.clone(), copy);
         }
         files.get(&key).and_then(|copy| Some((copy.generation, copy.copied_ms?)))
@@ -184,6 +198,7 @@ impl ScriptedHost {
                 generation: order.generation,
                 copied_ms: None,
                 is_final: false,
+                has_run: true,
                 ..found
             },
         );
@@ -224,8 +239,9 @@ impl ScriptedHost {
     /// Follows the leader's orders for copies.
     pub(super) fn keep_copies(&self, request: &SyncHomesRequest) {
         let node = self.me.node;
-        self.demands.retain(|(id, generation)| {
-            self.assigned(id).is_some_and(|it| it.generation == *generation)
+        let assigned = self.state().assignments.agents.clone();
+        self.demands.retain(|(id, generation), has_keeper| {
+            assigned.get(id).map_or(has_keeper, |it| it.generation == *generation)
         });
         let homes = &mut *self.world.homes();
         let mut readers = request.readers.clone().unwrap_or_default();
@@ -264,6 +280,8 @@ impl ScriptedHost {
                 is_copy,
                 r#final: files.is_final,
                 is_damaged: files.is_damage_known,
+                // All machines share one clock, and no disk goes back.
+                round: files.copied_ms.unwrap_or(0),
                 age_ms: files.copied_ms.map_or(0, |at_ms| clock::raw_ms().saturating_sub(at_ms)),
                 problem: homes.kept.get(key).filter(|_| is_copy).map_or("", |it| it.problem).into(),
                 uncopied_answers: self.demands.exceptions(&(key.1.clone(), files.generation)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
-use fleet_host::rules::AnswerHold;
+use fleet_host::rules::{Grant, LeaseListener};
 use fleet_proto::{
     error::reason,
     host::{RegisterRequest, registration_service_client::RegistrationServiceClient},
@@ -12,7 +12,7 @@ use fleet_proto::{
     },
     v1::{InstalledRuntime, Member, PortRange, Resources},
 };
-use fleet_types::{LeaseTiming, NodeId};
+use fleet_types::{Epoch, LeaseTiming, NodeId};
 use futures::{FutureExt, future::select_all};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -26,12 +26,13 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Longest wait for the answer to a registration, as on a real node.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-type Voters = [LeaseServiceClient<Channel>];
+/// The voters, each with its number and the address of its lease port.
+type Voters = [((NodeId, String), LeaseServiceClient<Channel>)];
 
 /// Asks the first voter, and the others if it is late. The voter that answers becomes the first.
 /// Returns none if the leader has ended the epoch.
 async fn ask(voters: &mut Voters, request: &RenewRequest) -> Option<RenewResponse> {
-    let calls = voters.iter_mut().enumerate().map(|(position, voter)| {
+    let calls = voters.iter_mut().enumerate().map(|(position, (_, voter))| {
         let call = async move {
             if position > 0 {
                 sleep(Duration::from_millis(500)).await;
@@ -65,20 +66,24 @@ pub(super) fn installed() -> Vec<InstalledRuntime> {
 impl ScriptedHost {
     /// Keeps the node registered. Never returns.
     pub(crate) async fn hold_lease(self, identity: Identity) {
+        tokio::spawn(self.demands.clone().write_lists(identity.clone(), self.me.node));
         let connect = |voter: &Member, address: &str| {
             connect_node(&identity, NodeId(voter.node_id), address).expect("an address")
         };
         let members = self.me.members.iter();
         let mut voters: Vec<_> = members
             .clone()
-            .map(|it| LeaseServiceClient::new(connect(it, &it.lease_address)))
+            .map(|it| {
+                let client = LeaseServiceClient::new(connect(it, &it.lease_address));
+                ((NodeId(it.node_id), it.lease_address.clone()), client)
+            })
             .collect();
         let registrars: Vec<_> = members
             .map(|it| RegistrationServiceClient::new(connect(it, &it.peer_address)))
             .collect();
         for mut registrar in registrars.into_iter().cycle() {
             self.connected().await;
-            self.report_disk(voters[0].clone()).await;
+            self.report_disk(voters[0].1.clone()).await;
             let Ok(Ok(registered)) = timeout(PATIENCE, registrar.register(self.about())).await
             else {
                 sleep(RETRY).await;
@@ -135,23 +140,19 @@ impl ScriptedHost {
                     sleep(Duration::from_millis(timing.renew_ms)).await;
                 }
                 self.connected().await;
-                self.report_disk(voters[0].clone()).await;
-                let (holds_answers, uncopied) = self.demands.confirmed();
-                let request = RenewRequest {
+                self.report_disk(voters[0].1.clone()).await;
+                let mut request = RenewRequest {
                     node_id: self.me.node.0,
                     epoch,
                     nonce,
-                    relayed: false,
-                    overdue_agents: self.demands.overdue(),
-                    holds_answers,
-                    uncopied_agents: uncopied + u32::from(self.sickness().has_uncopied_answers),
+                    ..RenewRequest::default()
                 };
+                self.demands.describe(&mut request, true);
                 (Instant::now(), ask(voters, &request).await)
             };
             let Ok((asked, Some(granted))) = timeout_at(deadline, asking).await else { return };
-            self.demands.follow(granted.hold_answers, granted.is_doubted);
-            self.state().holds_answers = granted.hold_answers != 0 || granted.is_doubted;
-            self.state().renewed = Some(Instant::now());
+            let voter = voters[0].0.clone();
+            self.demands.follow(Grant { epoch: Epoch(epoch), voter, has_lists: granted.has_lists });
             self.leased.send_replace(true);
             deadline = asked + Duration::from_millis(LeaseTiming::holder_ms_of(granted.lease_ms));
         }

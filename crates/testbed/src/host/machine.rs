@@ -28,8 +28,6 @@ pub struct Sickness {
     pub is_disk_read_only: bool,
     /// Reported duration of a sync, in milliseconds.
     pub sync_ms: u64,
-    /// An answer has left without a copy.
-    pub has_uncopied_answers: bool,
 }
 
 fn no_machine<T>() -> Answer<T> {
@@ -53,10 +51,6 @@ impl ScriptedHost {
         self.world.sickness.send_modify(|all| all.extend([(self.me.node, sickness)]));
         // The report on unused ports also carries the runtimes.
         self.quarantined.send_modify(|_| {});
-    }
-
-    pub(crate) fn holds_answers(&self) -> bool {
-        self.state().holds_answers
     }
 
     pub(super) fn installed(&self) -> Vec<InstalledRuntime> {

@@ -20,7 +20,7 @@ mod service;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, Weak},
 };
 
 use fleet_control::data_dir::NodeFile;
@@ -58,6 +58,8 @@ pub(crate) struct World {
     has_guests: bool,
     records: Mutex<BTreeMap<AgentId, Record>>,
     homes: Mutex<Homes>,
+    /// The acknowledgements of each daemon, with the time of its start.
+    daemons: Mutex<BTreeMap<NodeId, (Weak<Demands>, u64)>>,
     /// The nodes whose hosts neither call nor answer.
     silent: watch::Sender<BTreeSet<NodeId>>,
     sickness: watch::Sender<BTreeMap<NodeId, Sickness>>,
@@ -83,10 +85,6 @@ struct State {
     last_pid: u32,
     nodes: Option<Nodes>,
     are_certificates_ended: bool,
-    /// True if the latest grant has asked to hold answers back.
-    holds_answers: bool,
-    /// Time of the latest grant.
-    renewed: Option<tokio::time::Instant>,
 }
 
 /// The host of one node. Clones share the same state.
@@ -117,7 +115,7 @@ impl ScriptedHost {
         Self {
             files: TaskFiles::open(data, &data.join("homes")),
             members: watch::Sender::new(me.members.clone()),
-            demands: Arc::new(world.demands_of(me.node)),
+            demands: world.demands_of(me.node),
             closing: CancellationToken::new(),
             leased: watch::Sender::default(),
             me: Arc::new(me),

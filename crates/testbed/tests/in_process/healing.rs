@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_proto::v1::{
-    DrainNodeRequest, ExplainAgentRequest, Fleet, ModelRoute, MovePolicy, Role,
+    CordonNodeRequest, DrainNodeRequest, ExplainAgentRequest, Fleet, ModelRoute, MovePolicy, Role,
     SetMovePolicyRequest, agent_service_client::AgentServiceClient,
     cluster_service_client::ClusterServiceClient, model_route::Api, move_policy::Rule, node::State,
     node_condition::Kind, node_service_client::NodeServiceClient,
@@ -123,17 +123,50 @@ fn a_node_that_loses_large_packets_is_fenced_although_it_could_register_again() 
 }
 
 #[test]
+fn a_node_that_nobody_can_call_holds_its_answer_until_the_agent_has_left() {
+    with_agent(async |bed| {
+        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
+        bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
+        assert_eq!(bed.node(2).acknowledge("f/a").await, None);
+        await_healing(bed, Kind::Unreachable).await;
+        assert_eq!(bed.problem("ANSWERS_UNCOPIED").await, None);
+    });
+}
+
+#[test]
+fn a_node_that_cannot_be_fenced_holds_its_answers_only_once() {
+    with_agent(async |bed| {
+        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
+        for number in [1, 3] {
+            let request = CordonNodeRequest { name: bed.node(number).name(), ..Default::default() };
+            NodeServiceClient::new(bed.admin()).cordon_node(request).await.unwrap();
+        }
+        bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
+        for limit_s in [47, 1] {
+            let answer = timeout(Duration::from_secs(limit_s), bed.node(2).acknowledge("f/a"));
+            assert_eq!(answer.await, Ok(Some(false)));
+        }
+        assert!(bed.problem("ANSWERS_UNCOPIED").await.is_some());
+    });
+}
+
+#[test]
 fn an_uncopied_answer_forbids_the_fence_and_a_drain_says_so() {
     with_agent(async |bed| {
         let epoch = bed.get_node(2).await.epoch;
-        let blocked = Sickness { is_blocked: true, ..Sickness::default() };
-        bed.node(2).set_sickness(Sickness { has_uncopied_answers: true, ..blocked });
+        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
+        let keeper = bed.get_agent("f/a").await.home_copies.into_iter().find(|it| it.is_listed);
+        let keeper = if keeper.unwrap().node_display_name == "n1" { 1 } else { 3 };
+        bed.stall_copies("f/a", Some(keeper));
+        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(false));
+        bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
         await_words(bed, "messages that no copy has").await;
+        assert!(!bed.problem("ANSWERS_UNCOPIED").await.unwrap().is_loss);
         let request = DrainNodeRequest { name: bed.node(2).name(), ..Default::default() };
         NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
         let obstacle = bed.get_node(2).await.drain.unwrap().obstacle;
         assert!(obstacle.contains("takes no calls"), "{obstacle}");
-        within_a_minute("the end of the hold", async || !bed.node(2).holds_answers()).await;
+        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(false));
         let node = bed.get_node(2).await;
         assert_eq!((node.state(), node.epoch, node.agents), (State::Active, epoch, 1));
     });

@@ -21,29 +21,16 @@ fn is_reached(signs: &Signs) -> bool {
 }
 
 #[test]
-fn a_blocked_node_shows_all_ports_and_holds_its_answers_before_their_timeout() {
+fn a_blocked_node_shows_all_ports() {
     run(async |bed| {
         add_workers(bed).await;
         assert_eq!(await_signs(bed, 3, is_reached).await.calls.len(), 1);
-        assert!(!bed.node(3).holds_answers());
         bed.node(3).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
-        within(6, "the hold", async || bed.node(3).holds_answers().then_some(())).await;
         for call in await_signs(bed, 3, |it| it.calls.len() == 2).await.calls.values() {
             assert!(matches!(call, Call::Blocked(why) if why.matches("no answer").count() == 3));
         }
         bed.node(3).set_sickness(Sickness::default());
-        within(9, "the release", async || (!bed.node(3).holds_answers()).then_some(())).await;
-    });
-}
-
-#[test]
-fn a_sick_leader_holds_its_answers_before_it_has_a_reason_to_hand_over() {
-    run(async |bed| {
-        add_workers(bed).await;
-        await_signs(bed, 1, is_reached).await;
-        bed.node(1).set_sickness(Sickness { loses_large_frames: true, ..Sickness::default() });
-        within(9, "the hold", async || bed.node(1).holds_answers().then_some(())).await;
-        assert!(is_reached(&bed.node(1).signs_of(bed.node(1))), "the failure was known first");
+        await_signs(bed, 3, is_reached).await;
     });
 }
 

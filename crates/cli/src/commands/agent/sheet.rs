@@ -35,6 +35,17 @@ fn uncopied(answers: &UncopiedAnswers) -> String {
     format!("{count} {noun}, the latest {} s ago, because {cause}", age_ms / 1_000)
 }
 
+/// Says how to get the writes with which a node has returned; nothing if no node has.
+fn newer_home(node: &str, agent: &str) -> String {
+    if node.is_empty() {
+        return String::new();
+    }
+    format!(
+        "{node} has writes that this HOME lacks: `fleet-cluster agent home list {agent}` shows that \
+         state, `agent home export` gets it, and `agent home dismiss` ends this note"
+    )
+}
+
 /// Returns a command with quotes where a shell needs them, so that it can be typed again.
 fn command_line(words: &[String]) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "_-./:=@%+,".contains(c);
@@ -258,6 +269,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("home copies", all_copies(&agent.home_copies)),
         ("not copied", left_out(&agent.home_copies)),
         ("uncopied", agent.uncopied_answers.as_ref().map(uncopied).unwrap_or_default()),
+        ("newer HOME", newer_home(&agent.newer_home_node, &display_agent(&agent.name))),
         ("age", age(agent.create_time.as_ref())),
     ]);
     let asked = stated(&agent.spec.clone().unwrap_or_default());

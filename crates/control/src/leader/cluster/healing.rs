@@ -11,9 +11,10 @@ use std::{
 
 use fleet_core::{
     Agent, Cause, EvictAgents, Node, NodeStatus, Operation, Role, State,
+    commands::RevokeLease,
     model::BotChannel,
     rules::RULES_OF_HEALING,
-    scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
+    scheduler::healing::{self, Facts, Pending, Remedy, Signs, Waits},
 };
 use fleet_definition::config_merge;
 use fleet_runtime::clock;
@@ -21,12 +22,9 @@ use fleet_types::NodeId;
 use futures::{FutureExt, future::join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    leader::{
-        Leader,
-        driver::{Duty, Next, Rhythm, Topic},
-    },
-    lease::revocations::{CONFIRMATION_MS, Stage},
+use crate::leader::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
 };
 
 /// Shortest pause between two passes.
@@ -115,27 +113,11 @@ fn remedies(
         is_minority,
         silent: &leader.leases.suspected_lost(state, &leader.timing),
         leader: leader.raft.id(),
-        lease_end: clock::now().plus_ms(CONFIRMATION_MS + leader.timing.lease_ms),
+        lease_end: clock::now().plus_ms(COMMIT_MAX.as_secs() * 1_000 + leader.timing.lease_ms),
         acknowledges_directly: &|agent| acknowledges_directly(leader, state, agent),
         doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
     };
     healing::plan(state, &facts)
-}
-
-/// Revokes the leases that the remedies ask for, and notes the progress in the remedies.
-fn revoke(leader: &Leader, state: &State, remedies: &mut BTreeMap<NodeId, Remedy>) {
-    let epochs = state.nodes().values().map(|node| (node.id, node.epoch));
-    let wanted = epochs.clone().filter(|(id, _)| remedies.get(id).is_some_and(|it| it.fences));
-    leader.leases.pursue_revocations(&wanted.collect());
-    for (node, epoch) in epochs {
-        let hindrance = match leader.leases.revocation(node, epoch) {
-            Some(Stage::Abandoned) => Some(Hindrance::Unconfirmed),
-            Some(Stage::Asked | Stage::Revoked) => None,
-            None => continue,
-        };
-        let fences = hindrance.is_none();
-        remedies.insert(node, Remedy { fences, hindrance, ..Remedy::default() });
-    }
 }
 
 /// Returns the evictions whose copies are current. They do not wait until the agents are idle,
@@ -166,11 +148,14 @@ fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
         sound_after_ms: leader.timers.sound_after_ms,
     };
     let diagnosis = healing::diagnose(state, &signs, pending, waits, clock::now(), clock::raw_ms());
-    let mut remedies = remedies(leader, state, &signs, diagnosis.is_minority);
-    revoke(leader, state, &mut remedies);
+    let remedies = remedies(leader, state, &signs, diagnosis.is_minority);
+    let revocations = remedies.iter().filter(|(_, remedy)| remedy.fences).filter_map(|(id, _)| {
+        let node: &Node = state.nodes().get(id).filter(|node| !node.is_revoked)?;
+        Some(Operation::RevokeLease(RevokeLease { node: node.id, epoch: node.epoch }))
+    });
     let evictions = remedies.values().filter_map(|remedy| due_evictions(leader, state, remedy));
     let operations = diagnosis.changes.into_iter().map(Operation::SetHealth).chain(evictions);
-    let operations = operations.collect();
+    let operations = operations.chain(revocations).collect();
     let is_waiting = !remedies.is_empty()
         || pending.awaits_time(state)
         || signs.values().any(Signs::are_suspicious);
@@ -207,6 +192,9 @@ async fn commit(leader: &Leader, operation: Operation) -> Result<(), String> {
     match &operation {
         Operation::SetHealth(set) => {
             tracing::info!(node.id = set.node.0, health = ?set.health, "the health of a node changes");
+        }
+        Operation::RevokeLease(it) => {
+            tracing::warn!(node.id = it.node.0, "revoking the lease of a sick node")
         }
         _ => tracing::warn!("asking agents to leave a sick node"),
     }

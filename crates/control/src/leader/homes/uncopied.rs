@@ -1,21 +1,18 @@
-//! Records in the log which agents acknowledge without a copy, so that any later leader can name
-//! their loss.
+//! Records which agents acknowledge without a copy, while their nodes cannot store lists.
 //!
-//! Nodes name these agents in their renewals, because a node that takes no calls still renews.
+//! That is so for a node of an earlier release, and for all nodes while a voter runs such a release.
+//! These nodes name the agents in their renewals.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_core::{
-    Agent, Operation, State,
+    Agent, Node, Operation, State,
     commands::{NoteWrites, WritesNote},
-    rules::RULES_OF_OUTCOMES,
+    rules::{RULES_OF_COPY_LISTS, RULES_OF_OUTCOMES},
 };
-use fleet_types::{AgentId, Generation, limits::EVICTIONS_MAX};
+use fleet_types::{AgentId, limits::EVICTIONS_MAX};
 use futures::FutureExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::leader::{
     Leader,
@@ -24,67 +21,58 @@ use crate::leader::{
 
 /// Pause between two passes while agents have uncopied acknowledgements.
 const POLL: Duration = Duration::from_secs(1);
-
-/// The latest news of an agent's uncopied acknowledgements.
-struct Sighting {
-    at: Instant,
-    /// The node's epoch and the agent's generation, if a renewal has brought the news.
-    run: Option<(u64, Generation)>,
-}
-
-type Sightings = BTreeMap<AgentId, Sighting>;
+/// Age up to which the copy of an agent that its node no longer names counts as working.
+const COPY_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the agents that their nodes name now.
-fn overdue(leader: &Leader, state: &State) -> Sightings {
-    let at = Instant::now();
+fn overdue(leader: &Leader, state: &State) -> BTreeSet<AgentId> {
     // Nodes of release 0.5.0 tell only afterwards, in their reports on HOMEs.
-    let reported = leader.copies.with_uncovered_answers(state).into_iter();
-    let mut found: Sightings = reported.map(|id| (id, Sighting { at, run: None })).collect();
-    for node in state.nodes().keys() {
-        let renewal = leader.leases.reports.renewal(*node);
-        let Some(renewal) = renewal.filter(|it| !it.overdue_agents.is_empty()) else { continue };
+    let mut found = BTreeSet::from_iter(leader.copies.with_uncovered_answers(state));
+    found.retain(|id| {
+        state
+            .home_of(id)
+            .is_some_and(|node| !state.nodes().get(&node).is_some_and(Node::keeps_lists))
+    });
+    for node in state.nodes().values() {
+        let renewal = leader.leases.reports.renewal(node.id);
+        let stores_lists = node.keeps_lists() && leader.raft.rules() >= RULES_OF_COPY_LISTS;
+        let Some(renewal) = renewal.filter(|it| !it.overdue_agents.is_empty() && !stores_lists)
+        else {
+            continue;
+        };
         let names = BTreeSet::from_iter(renewal.overdue_agents);
-        let named = state
-            .placed_on(*node)
-            .filter(|id| names.contains("*") || names.contains(&id.to_string()));
-        for agent in named.filter_map(|id| state.agent(id)) {
-            found.insert(
-                agent.id.clone(),
-                Sighting { at, run: Some((renewal.epoch, agent.generation)) },
-            );
-        }
+        let is_named = |id: &&AgentId| names.contains("*") || names.contains(&id.to_string());
+        found.extend(state.placed_on(node.id).filter(is_named).cloned());
     }
     found
 }
 
-/// Returns whether a keeper has all acknowledged writes of an agent that its node no longer names.
-/// The node's own word counts only for the same run, because a reboot empties its memory.
-fn is_copied(leader: &Leader, agent: &Agent, last: &Sighting) -> bool {
-    let renewal = agent.placement.as_ref().and_then(|it| leader.leases.reports.renewal(it.node));
-    let Some(renewal) = renewal else { return false };
-    renewal.uncopied_agents == 0 && last.run == Some((renewal.epoch, agent.generation))
-        || leader.copies.has_copy_since(agent, last.at.elapsed())
+/// Returns whether a keeper has caught up with an agent that its node does not name.
+fn is_copied(leader: &Leader, state: &State, agent: &Agent) -> Option<bool> {
+    let node: &Node = state.nodes().get(&agent.placement.as_ref()?.node)?;
+    let is_covered =
+        leader.leases.reports.renewal(node.id)?.uncopied_agents == 0 || node.keeps_lists();
+    Some(is_covered && leader.copies.has_copy_since(agent, COPY_AGE_MAX))
 }
 
-fn notes(leader: &Leader, state: &State, sightings: &mut Sightings) -> [NoteWrites; 2] {
+/// Returns the news for the log, and whether agents wait for their keepers to catch up.
+fn notes(leader: &Leader, state: &State) -> ([NoteWrites; 2], bool) {
     // A single node never has copies.
-    let overdue = if state.nodes().len() > 1 { overdue(leader, state) } else { Sightings::new() };
-    let note = |note, of: &Sightings, is_due: &dyn Fn(&Agent, &Sighting) -> bool| {
-        let due = of.iter().filter_map(|(id, last)| state.agent(id).filter(|it| is_due(it, last)));
-        NoteWrites {
-            agents: due.map(|it| (it.id.clone(), it.generation)).take(EVICTIONS_MAX).collect(),
-            note,
-        }
+    let overdue = if state.nodes().len() > 1 { overdue(leader, state) } else { BTreeSet::new() };
+    let note = |note, agents: &mut dyn Iterator<Item = &Agent>| NoteWrites {
+        agents: agents.map(|it| (it.id.clone(), it.generation)).take(EVICTIONS_MAX).collect(),
+        note,
     };
-    sightings.retain(|id, _| {
-        !overdue.contains_key(id) && state.agent(id).is_some_and(|it| it.writes().are_uncopied)
-    });
+    let named = overdue.iter().filter_map(|id| state.agent(id));
+    let all = state.agents().values().map(|agent| -> &Agent { agent });
+    let recorded = all.filter(|it| it.writes().are_uncopied && it.writes().list.is_none());
+    let is_over =
+        |it: &&Agent| !overdue.contains(&it.id) && is_copied(leader, state, it) == Some(true);
     let notes = [
-        note(WritesNote::Uncopied, &overdue, &|agent, _| !agent.writes().are_uncopied),
-        note(WritesNote::Copied, sightings, &|agent, last| is_copied(leader, agent, last)),
+        note(WritesNote::Uncopied, &mut named.filter(|it| !it.writes().are_uncopied)),
+        note(WritesNote::Copied, &mut recorded.clone().filter(is_over)),
     ];
-    sightings.extend(overdue);
-    notes
+    (notes, !overdue.is_empty() || recorded.count() > 0)
 }
 
 pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("record of uncopied answers", &[])
@@ -92,17 +80,16 @@ pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("record of uncopied ans
     .stretched(20, POLL);
 
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
-    let mut sightings: Sightings = leader.raft.read(|state| {
-        let recorded = state.agents().values().filter(|it| it.writes().are_uncopied);
-        recorded.map(|it| (it.id.clone(), Sighting { at: Instant::now(), run: None })).collect()
-    });
+    let mut is_waiting: bool = true;
     loop {
         let news = sleep(duty.pause()).then(|()| leader.leases.reports.overdue.notified());
-        duty.rest_or(Next::poll_if(!sightings.is_empty(), POLL), news).await;
+        duty.rest_or(Next::poll_if(is_waiting, POLL), news).await;
         if leader.raft.rules() < RULES_OF_OUTCOMES {
             continue;
         }
-        for note in leader.raft.read(|state| notes(&leader, state, &mut sightings)) {
+        let (news, may_change) = leader.raft.read(|state| notes(&leader, state));
+        is_waiting = may_change;
+        for note in news {
             if !note.agents.is_empty()
                 && let Err(status) =
                     duty.wait(leader.proposer.submit(Operation::NoteWrites(note))).await

@@ -16,11 +16,11 @@ use crate::{
         rollouts::single_change,
     },
     model::{
-        Agent, AgentSpec, ChangeState, Desired, Evidence, HomeMode, Lifecycle, Rollout, Shared,
-        Wants,
+        Agent, AgentSpec, ChangeState, CopyList, Desired, Evidence, HomeMode, Lifecycle, Rollout,
+        Shared, Wants, Writes,
     },
     rejection::{Rejection, TaskRejection, amount_in_words},
-    rules::{RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
+    rules::{RULES_OF_COPY_LISTS, RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
     state::State,
 };
 
@@ -119,7 +119,8 @@ pub(crate) fn make(
             pending: None,
             evidence: Evidence::First,
             streak: None,
-            writes: None,
+            writes: (rules >= RULES_OF_COPY_LISTS)
+                .then(|| Writes { list: Some(CopyList::default()), ..Writes::NONE }.into()),
             former: home.as_ref().map(|home| (home.node, Generation(0))),
             left: home.as_ref().map_or(Timestamp(0), |home| home.left),
             takes_any_home: false,

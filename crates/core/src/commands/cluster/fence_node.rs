@@ -66,6 +66,7 @@ impl Apply for FenceNode {
             node.epoch = node.epoch.next();
             node.status = NodeStatus::Fenced;
             node.hold = None;
+            node.is_revoked = false;
             node.revision = revision;
             state.put_node(node);
         }

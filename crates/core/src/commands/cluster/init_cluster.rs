@@ -81,6 +81,7 @@ impl Apply for InitCluster {
             hold: None,
             drain: None,
             is_shut_down: false,
+            is_revoked: false,
             health: crate::model::Health::default(),
             report: None,
             joined: at,

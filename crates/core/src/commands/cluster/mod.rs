@@ -13,6 +13,7 @@ pub(crate) mod record_outage;
 pub(crate) mod register_node;
 pub(crate) mod remove_node;
 pub(crate) mod reseal;
+pub(crate) mod revoke_lease;
 pub(crate) mod revoke_token;
 pub(crate) mod set_compatibility;
 pub(super) mod set_health;

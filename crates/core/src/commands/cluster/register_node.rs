@@ -10,11 +10,11 @@
 
 use alloc::{string::String, vec::Vec};
 
-use fleet_types::{AgentClass, Epoch, NodeId};
+use fleet_types::{AgentClass, AgentId, Epoch, NodeId};
 
 use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents},
-    model::{Agent, Cause, EventKind, NodeReport, NodeStatus},
+    model::{Agent, Cause, CopyList, EventKind, HomeMode, NodeReport, NodeStatus},
     rejection::Rejection,
     rules::{
         RULES_OF_ALLOWED_HOSTS, RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS,
@@ -66,6 +66,29 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     Ok(())
 }
 
+/// Corrects the lists of keepers for a node that has just registered.
+fn revise_lists(state: &mut State, node: NodeId, keeps_lists: bool) {
+    let named = |ids: &mut dyn Iterator<Item = &AgentId>, is_due: &dyn Fn(&CopyList) -> bool| {
+        let agents = ids.filter_map(|id| state.agent(id));
+        let due = agents.filter(|agent| agent.writes().list.as_ref().is_some_and(is_due));
+        due.map(|agent| agent.id.clone()).collect::<Vec<AgentId>>()
+    };
+    let unkept = named(&mut state.placed_on(node), &|_| !keeps_lists);
+    // The node may be back with the disk that it lacked, and an exact agent takes no copy.
+    let is_exact = |agent: &Agent| agent.spec.wants.home.mode() == HomeMode::Exact;
+    let waiting = state.unplaced().filter(|id| state.home_of(id) == Some(node));
+    let waiting = waiting.filter(|id| state.agent(id).is_some_and(is_exact));
+    let lost = named(&mut { waiting }, &|list| list.is_home_lost);
+    for id in unkept {
+        state.change_writes(&id, |writes| writes.list = None);
+    }
+    for id in lost {
+        state.change_writes(&id, |writes| {
+            writes.list.iter_mut().for_each(|it| it.is_home_lost = false)
+        });
+    }
+}
+
 impl Apply for RegisterNode {
     fn min_rules(&self) -> u32 {
         needed_if(!self.report.older_versions.is_empty(), RULES_OF_VERSIONS)
@@ -76,6 +99,10 @@ impl Apply for RegisterNode {
         let revision = context.revision;
         check(state, self)?;
         let mut node = state.require_node(self.node)?.clone();
+        // A new epoch would keep the agents on a node that nobody can call.
+        if node.is_revoked {
+            return Err(Rejection::StaleEpoch { node: self.node, current: node.epoch });
+        }
         let kept = match self.held {
             Some(held) if held != node.epoch || node.status != NodeStatus::Active => {
                 return Err(Rejection::StaleEpoch { node: self.node, current: node.epoch });
@@ -91,7 +118,9 @@ impl Apply for RegisterNode {
         node.report = Some(self.report.clone());
         node.revision = revision;
         let epoch = node.epoch;
+        let keeps_lists = node.keeps_lists();
         state.put_node(node);
+        revise_lists(state, self.node, keeps_lists);
         state.account_for(self.node, Certainty::Ended, revision);
         let now = context.now();
         state.record_event(now, Some(self.node), None, EventKind::NodeRegistered { epoch });

@@ -1,4 +1,4 @@
-//! Records which agents have acknowledged writes without a copy, and dismisses losses.
+//! Dismisses losses, and records which agents without a list have acknowledged uncopied writes.
 
 use alloc::vec::Vec;
 
@@ -43,9 +43,15 @@ impl Apply for NoteWrites {
         for (id, generation) in &self.agents {
             if state.agent(id).is_some_and(|agent| agent.generation == *generation) {
                 state.change_writes(id, |writes| match self.note {
-                    WritesNote::Uncopied => writes.are_uncopied = true,
-                    WritesNote::Copied => writes.are_uncopied = false,
-                    WritesNote::Dismissed => writes.loss = None,
+                    WritesNote::Uncopied => {
+                        writes.are_uncopied = true;
+                        writes.list = None;
+                    }
+                    WritesNote::Copied => writes.are_uncopied &= writes.list.is_some(),
+                    WritesNote::Dismissed => {
+                        writes.loss = None;
+                        writes.newer_on = None;
+                    }
                 });
             }
         }

@@ -65,6 +65,11 @@ impl Apply for ReportHomesLost {
             placement.evicting = true;
             placement.next = None;
             agent.revision = context.revision;
+            agent.change_writes(|writes| {
+                if let Some(list) = writes.list.as_mut() {
+                    list.is_home_lost |= list.generation == lost.generation;
+                }
+            });
             state.put_agent(agent);
             let agent = Some(lost.agent.clone());
             state.record_event(context.now(), Some(self.node), agent, EventKind::HomeLost);

@@ -399,14 +399,22 @@ pub struct Agent {
     pub revision: Revision,
     /// Its latest attempts at tasks, if they have failed. `State::streak_of` drops an old streak.
     pub streak: Option<Box<crate::model::Streak>>,
-    /// Its writes that are at risk, or lost; none for the default.
+    /// The record of its writes; none for the default.
     pub writes: Option<Box<crate::model::Writes>>,
 }
 
 impl Agent {
-    /// Returns the record of the writes that are at risk, or lost.
-    pub fn writes(&self) -> crate::model::Writes {
-        self.writes.as_deref().copied().unwrap_or_default()
+    /// Returns the record of the agent's writes.
+    pub fn writes(&self) -> &crate::model::Writes {
+        static NONE: crate::model::Writes = crate::model::Writes::NONE;
+        self.writes.as_deref().unwrap_or(&NONE)
+    }
+
+    /// Changes the record of the agent's writes.
+    pub(crate) fn change_writes(&mut self, change: impl FnOnce(&mut crate::model::Writes)) {
+        let mut writes = self.writes.take().unwrap_or_default();
+        change(&mut writes);
+        self.writes = (*writes != crate::model::Writes::NONE).then_some(writes);
     }
 
     /// Returns the specification that the owner asks for.

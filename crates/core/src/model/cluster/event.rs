@@ -138,6 +138,8 @@ pub enum EventKind {
     HomeAccepted,
     /// The node no longer has the HOME of the agent, so the agent leaves the node.
     HomeLost,
+    /// The node has returned with writes that the present HOME of the agent lacks.
+    NewerStateFound,
     /// The agent got a new definition.
     AgentChanged {
         /// Cost for the agent.
@@ -279,6 +281,7 @@ impl EventKind {
             | Self::HomeCopyUsed { .. }
             | Self::HomeAccepted
             | Self::HomeLost
+            | Self::NewerStateFound
             | Self::AgentChanged { .. }
             | Self::ChangeStopped { .. }
             | Self::ChangeHeld { .. }

@@ -7,7 +7,10 @@ use fleet_types::{
     Timestamp, TokenId,
 };
 
-use crate::model::{Health, Standing};
+use crate::{
+    model::{Health, Standing},
+    rules::RULES_OF_COPY_LISTS,
+};
 
 /// Role of a node in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,6 +182,8 @@ pub struct Node {
     pub drain: Option<Drain>,
     /// Set from the beginning of an orderly shutdown until the node registers again.
     pub is_shut_down: bool,
+    /// Set from the decision to fence a sick node until that fence. No leader renews its lease.
+    pub is_revoked: bool,
     /// Its conditions, and its record of failures.
     pub health: Health,
     /// Its last report; none before it registered.
@@ -193,6 +198,11 @@ impl Node {
     /// Returns the value of a label.
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.report.as_ref()?.labels.get(key)
+    }
+
+    /// Returns whether the node stores a list of keepers before its agents acknowledge anything.
+    pub fn keeps_lists(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPY_LISTS)
     }
 }
 

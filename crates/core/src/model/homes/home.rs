@@ -1,8 +1,13 @@
 //! Rules for the HOMEs of agents that change nodes.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
-use fleet_types::{AgentId, Generation, NodeId, Revision, Timestamp, limits::HOME_AGE_MAX_S};
+use fleet_types::{
+    AgentId, Epoch, Generation, NodeId, Revision, StateNumber, Timestamp, limits::HOME_AGE_MAX_S,
+};
 
 use crate::{
     model::PendingReason,
@@ -58,9 +63,35 @@ pub struct HomeSource {
     pub behind_ms: u64,
 }
 
-/// The record of an agent's writes that are at risk, or lost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The keepers that have every write which an agent has acknowledged.
+///
+/// The list outlasts a move. The next node stores a list of its own before its first
+/// acknowledgement, so until then each state of a later generation has all those writes, too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyList {
+    /// Generation under which the agent's node stored the list; 0 before any acknowledgement.
+    pub generation: Generation,
+    /// Epoch in which that node stored the list.
+    pub epoch: Epoch,
+    /// Number of that node's call.
+    pub stamp: u64,
+    /// The keepers.
+    pub nodes: Vec<NodeId>,
+    /// True if the HOME of that generation is gone, or has gone back to an earlier state. For an exact
+    /// agent, the next registration of its node ends that.
+    pub is_home_lost: bool,
+}
+
+/// The record of where an agent's writes are, and of those that are at risk or lost.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Writes {
+    /// The whole copies; none if the agent may have run on a node of a release before 0.7.0 since.
+    pub list: Option<CopyList>,
+    /// The node that has returned with writes which the agent lacks. An operator dismisses this
+    /// note.
+    pub newer_on: Option<NodeId>,
+    /// Number of the latest state with such writes.
+    pub given_up: StateNumber,
     /// True if the newest HOME may have acknowledged writes that no copy has.
     pub are_uncopied: bool,
     /// The node that may have writes which the agent lacks, and the time at which the agent went on
@@ -68,6 +99,18 @@ pub struct Writes {
     pub loss: Option<(NodeId, Timestamp)>,
     /// The generation for which an operator has accepted any copy, even a damaged one.
     pub accepted: Generation,
+}
+
+impl Writes {
+    /// The default, as a constant.
+    pub(crate) const NONE: Self = Self {
+        list: None,
+        newer_on: None,
+        given_up: StateNumber { generation: 0, epoch: 0, round: 0 },
+        are_uncopied: false,
+        loss: None,
+        accepted: Generation(0),
+    };
 }
 
 /// An order to erase the HOMEs, copies and earlier states of a name on all nodes.

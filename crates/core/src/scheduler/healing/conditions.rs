@@ -137,7 +137,9 @@ pub fn diagnose(
             // The fence confirms a failed disk, and the registration confirms its repair.
             let is_confirmed = kind == ConditionKind::DiskFailed
                 && next.is_some() == (node.status == NodeStatus::Fenced);
-            let has_lasted = monotonic_ms.saturating_sub(first_ms) >= waits.sick_after_ms;
+            let told_ms = if kind.cuts_off() && next.is_some() { own.uncalled_ms } else { 0 };
+            let has_lasted =
+                monotonic_ms.saturating_sub(first_ms).max(told_ms) >= waits.sick_after_ms;
             if is_confirmed || has_lasted { next } else { stored.cloned() }
         };
         examined.push((node, KINDS.into_iter().filter_map(follow).collect()));

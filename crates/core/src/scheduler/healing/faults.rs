@@ -45,7 +45,8 @@ impl Signs {
 
     /// Returns whether these signs could give a sound node a condition.
     pub fn are_suspicious(&self) -> bool {
-        let Self { calls, unordered, providers, full_disk, failed_disk, sync_ms } = self;
+        let Self { calls, unordered, providers, full_disk, failed_disk, sync_ms, uncalled_ms: _ } =
+            self;
         calls.values().any(|call| *call != Call::Works)
             || providers.values().any(Result::is_err)
             || full_disk.is_some()

@@ -20,11 +20,12 @@ use crate::{
     model::{
         Agent, ConditionKind, Desired, Evidence, HomeMode, Lifecycle, MoveRule, Node, NodeStatus,
     },
-    rules::RULES_OF_HEALING,
+    rules::RULES_OF_COPY_LISTS,
     scheduler::{
         by_priority,
         failover::{KnownAt, continue_elsewhere},
         homes::Homes,
+        lists::is_safe_to_fence,
         planner::Planner,
         rebalance::{eviction, is_leaving},
     },
@@ -67,7 +68,7 @@ pub enum Hindrance {
     Held,
     /// The node leads, and no other voter has taken over.
     Leads,
-    /// The node has not confirmed that the copies have all acknowledged messages.
+    /// The log does not show that the copies have all acknowledged messages.
     Unconfirmed,
     /// The class of this agent binds it to the node.
     Class(AgentId, AgentClass),
@@ -86,7 +87,7 @@ pub enum Hindrance {
 pub struct Remedy {
     /// Agents that move as soon as their next nodes have current copies.
     pub evictions: Vec<Eviction>,
-    /// True if the node loses its lease, once it confirms that no answer lacks a copy.
+    /// True if the node loses its lease.
     pub fences: bool,
     /// The first reason why affected agents stay.
     pub hindrance: Option<Hindrance>,
@@ -129,7 +130,9 @@ pub fn unfit_to_lead(
 pub fn plan(state: &State, facts: &Facts<'_>) -> BTreeMap<NodeId, Remedy> {
     let mut remedies: BTreeMap<NodeId, Remedy> = BTreeMap::new();
     let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
-    for node in up.filter(|node| node.health.is_sick()) {
+    let revoked = up.clone().filter(|node| node.is_revoked);
+    remedies.extend(revoked.map(|node| (node.id, Remedy { fences: true, ..Remedy::default() })));
+    for node in up.filter(|node| node.health.is_sick() && !node.is_revoked) {
         let affected = affected_agents(state, facts, node);
         if affected.is_empty() {
             continue;
@@ -189,10 +192,10 @@ pub(crate) fn check_mobile(agent: &Agent, reach: AgentClass) -> Result<(), Hindr
     Ok(())
 }
 
-/// Returns the node with the newest copy of an agent's HOME, and the time of that copy.
-fn newest_copy(facts: &Facts<'_>, agent: &Agent) -> Option<(NodeId, Timestamp)> {
+/// Returns the node with the newest copy of an agent's HOME.
+fn newest_copy(facts: &Facts<'_>, agent: &Agent) -> Option<NodeId> {
     let copies = facts.homes.known.get(&agent.id)?.iter().filter(|home| home.is_copy);
-    copies.max_by_key(|it| (it.owner, it.generation, it.current)).map(|it| (it.node, it.current))
+    copies.max_by_key(|it| (it.owner, it.number(), it.current)).map(|it| it.node)
 }
 
 fn evict(
@@ -215,7 +218,7 @@ fn evict(
         let fleet = &agent.id.fleet;
         let serves = |to: &NodeId| would_serve(state, facts, *to, agent);
         // The keeper comes first, because only the last changes have to follow the agent there.
-        let keeper = newest_copy(facts, agent).map(|(keeper, _)| keeper).filter(serves);
+        let keeper = newest_copy(facts, agent).filter(serves);
         let doubtful = (facts.doubtful)(agent);
         let barred: Vec<NodeId> = suspects.iter().copied().filter(|to| !serves(to)).collect();
         keeper
@@ -234,18 +237,6 @@ fn evict(
     remedy
 }
 
-/// Returns the latest time at which another node than `sick` went out of reach. Such a node may
-/// have confirmed a newer copy than any copy of before that time.
-fn latest_absence(state: &State, facts: &Facts<'_>, sick: NodeId) -> Option<Timestamp> {
-    let absence = |node: &Node| {
-        let is_unheard = node.status == NodeStatus::Fenced
-            || facts.silent.contains(&node.id)
-            || facts.homes.unheard.contains(&node.id);
-        node.health.absent_since.or(is_unheard.then_some(facts.lease_end))
-    };
-    state.nodes().values().filter(|node| node.id != sick).filter_map(absence).max()
-}
-
 /// Checks that the real failover would start every agent that the end of the lease stops.
 fn check_fence(
     state: &State,
@@ -259,14 +250,13 @@ fn check_fence(
     if !is_failover_allowed(state, 1 + facts.silent.iter().filter(|id| **id != node.id).count()) {
         return Err(Hindrance::FailoverPaused);
     }
-    if node.report.as_ref().is_none_or(|report| report.rules < RULES_OF_HEALING) {
+    if !node.keeps_lists() || state.rules() < RULES_OF_COPY_LISTS {
         return Err(Hindrance::Unconfirmed);
     }
     let known = KnownAt { homes: facts.homes, left: facts.lease_end };
     let evidence = Evidence::LeaseExpired { waited_ms: 0 };
     let (moves, homes) = continue_elsewhere(state, node.id, AgentClass::Strict, &evidence, known);
     let moves: BTreeMap<AgentId, NodeId> = moves.into_iter().collect();
-    let absence = latest_absence(state, facts, node.id);
     // Pinned agents outlast the fence, so they matter only if no other agent gains from it.
     let is_pinned = |agent: &Agent| agent.spec.class == AgentClass::Pinned;
     let are_all_pinned = agents.iter().all(|agent| is_pinned(agent));
@@ -276,12 +266,14 @@ fn check_fence(
         if agent.desired == Desired::Running && (facts.acknowledges_directly)(agent) {
             return Err(Hindrance::DirectChannel(agent.id.clone()));
         }
-        if agent.writes().are_uncopied {
+        if !is_safe_to_fence(agent) {
             return Err(Hindrance::Unconfirmed);
         }
-        let copied = newest_copy(facts, agent).map_or(agent.created, |(_, at)| at);
-        let is_unsure = !facts.homes.is_complete || absence.is_some_and(|at| copied <= at);
-        if is_unsure || homes.waiting.contains_key(&agent.id) {
+        let source = homes.sources.get(&agent.id).map(|source| source.node);
+        let is_unsure = !facts.homes.is_complete
+            || source
+                .is_some_and(|it| facts.silent.contains(&it) || facts.homes.unheard.contains(&it));
+        if is_unsure || homes.waiting.contains_key(&agent.id) || homes.losses.contains(&agent.id) {
             return Err(Hindrance::NoCopy(agent.id.clone()));
         }
         if !moves.get(&agent.id).is_some_and(|to| would_serve(state, facts, *to, agent)) {

@@ -17,6 +17,9 @@ pub struct Signs {
     pub calls: BTreeMap<NodeId, Call>,
     /// Reason why the leader's orders do not reach the node, whoever else reaches it.
     pub unordered: Option<String>,
+    /// Time for which the node has missed the leaders' regular calls, by its own count, in
+    /// milliseconds. Unlike a leader's count, it outlasts elections.
+    pub uncalled_ms: u64,
     /// Results of the daemon's own connections to model providers, by the URL of the route.
     pub providers: BTreeMap<String, Check>,
     /// Description of a disk of HOMEs that files of other programs have filled.

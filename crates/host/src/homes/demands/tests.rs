@@ -1,6 +1,7 @@
 //! Tests of "copy now and wait", with keepers that the test answers for, on a paused clock.
 
-use fleet_proto::{convert::host::agent_key, host::Keeper};
+use fleet_proto::{convert::host::agent_key, host::Keeper, lease::RenewRequest};
+use fleet_types::Epoch;
 use futures::FutureExt;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -8,15 +9,12 @@ use tokio::{
 };
 
 use super::*;
+use crate::lease::renewal::LeaseListener;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
 fn run() -> Run {
     ("shop/bot".parse().unwrap(), 3)
-}
-
-fn in_contact() -> Tenure {
-    Tenure::Renewed(Some(Instant::now()))
 }
 
 struct Node {
@@ -27,13 +25,29 @@ struct Node {
 impl Node {
     fn with_keepers(nodes: &[u64]) -> Self {
         let (called, calls) = mpsc::channel(1_000);
-        let demands = Arc::new(Demands::new(Box::new(move |keeper, _| {
-            let (confirm, confirmed) = oneshot::channel();
-            let _ = called.try_send((keeper.0.0, confirm));
-            confirmed.map(|answer| answer == Ok(true)).boxed()
-        })));
+        let demands = Arc::new(Demands::new(
+            Box::new(move |keeper, _| {
+                let (confirm, confirmed) = oneshot::channel();
+                let _ = called.try_send((keeper.0.0, confirm));
+                confirmed.map(|answer| answer == Ok(true)).boxed()
+            }),
+            BTreeSet::new(),
+        ));
         let node = Self { demands, calls };
         node.name(nodes);
+        node
+    }
+
+    /// Returns a node whose leader stores each list at once.
+    fn with_leader(keepers: &[u64]) -> Self {
+        let node = Self::with_keepers(keepers);
+        let demands = node.demands.clone();
+        fleet_runtime::spawn(async move {
+            loop {
+                demands.list_wanted.notified().await;
+                demands.commit(demands.propose().0.iter().collect());
+            }
+        });
         node
     }
 
@@ -47,7 +61,7 @@ impl Node {
 
     fn acknowledge(&self) -> JoinHandle<Outcome> {
         let demands = self.demands.clone();
-        fleet_runtime::spawn(async move { demands.copy_now(&run(), LIMIT, in_contact).await })
+        fleet_runtime::spawn(async move { demands.copy_now(&run(), LIMIT, false, || true).await })
     }
 
     async fn call(&mut self) -> (u64, oneshot::Sender<bool>) {
@@ -67,7 +81,7 @@ impl Node {
 
 #[tokio::test(start_paused = true)]
 async fn acknowledgements_during_a_round_share_the_next_round() {
-    let mut node = Node::with_keepers(&[2]);
+    let mut node = Node::with_leader(&[2]);
     let first = node.acknowledge();
     let (_, confirm) = node.call().await;
     let later: Vec<_> = (0..100).map(|_| node.acknowledge()).collect();
@@ -99,7 +113,7 @@ fn the_test_of_rounds_notices_a_planted_mistake() {
 
 #[tokio::test(start_paused = true)]
 async fn an_acknowledgement_outlasts_a_missing_a_refusing_and_a_dead_keeper() {
-    let mut node = Node::with_keepers(&[]);
+    let mut node = Node::with_leader(&[]);
     let waiting = node.acknowledge();
     sleep(LIMIT / 10).await;
     node.name(&[2]);
@@ -112,7 +126,7 @@ async fn an_acknowledgement_outlasts_a_missing_a_refusing_and_a_dead_keeper() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_keeper_delays_the_agent_once_and_each_exception_counts() {
-    let mut node = Node::with_keepers(&[2]);
+    let mut node = Node::with_leader(&[2]);
     let began = Instant::now();
     for _ in 0..3 {
         assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
@@ -126,87 +140,59 @@ async fn a_slow_keeper_delays_the_agent_once_and_each_exception_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_cut_off_releases_nothing_unless_its_agent_outlasts_that() {
-    let node = Node::with_keepers(&[2]);
-    let cut = Instant::now();
-    let tenure = || match cut.elapsed() < LIMIT {
-        true => Tenure::Renewed(Some(cut + LOOK)),
-        false => Tenure::Ended,
-    };
-    assert_eq!(node.demands.copy_now(&run(), LIMIT / 4, tenure).await, Outcome::Lost);
-    assert_eq!(node.demands.copy_now(&run(), LIMIT, || Tenure::Lasting).await, Outcome::Uncopied);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_single_node_does_not_wait() {
-    let node = Node::with_keepers(&[]);
+    let node = Node::with_leader(&[]);
     node.demands.set_keepers(&Keepers::default());
     let began = Instant::now();
     assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
     assert_eq!((began.elapsed(), node.exceptions()), (Duration::ZERO, 1));
-    node.demands.retain(|_| false);
+    node.demands.retain(|_, _| false);
     assert_eq!(node.exceptions(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_second_keeper_of_a_move_gets_a_moment() {
-    let mut node = Node::with_keepers(&[2, 3]);
-    let waiting = node.acknowledge();
-    node.confirm().await;
-    sleep(SECOND_KEEPER_WAIT / 2).await;
-    assert!(!waiting.is_finished());
-    assert_eq!(waiting.await.unwrap(), Outcome::Copied);
-}
-
-#[tokio::test(start_paused = true)]
-async fn exceptions_for_a_slow_keeper_end_when_the_node_is_cut_off() {
+async fn a_node_without_a_leader_releases_nothing_unless_its_agent_outlasts_that() {
     let node = Node::with_keepers(&[2]);
-    assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
-    let cut = Instant::now();
-    sleep(CONTACT).await;
-    let run = run();
-    let waiting = node.demands.copy_now(&run, LIMIT, || Tenure::Renewed(Some(cut)));
-    assert!(timeout(LIMIT * 2, waiting).await.is_err());
+    let lease_end = Instant::now() + 10 * LIMIT;
+    let is_here = || Instant::now() < lease_end;
+    assert_eq!(node.demands.copy_now(&run(), LIMIT, false, is_here).await, Outcome::Lost);
+    assert!(node.demands.untold().is_empty());
+    assert_eq!(node.demands.copy_now(&run(), LIMIT, true, || true).await, Outcome::Uncopied);
+    assert_eq!(node.demands.untold(), [run()].into());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hold_releases_only_the_answers_of_pinned_agents() {
-    let node = Node::with_keepers(&[]);
-    node.demands.set_keepers(&Keepers::default());
-    node.demands.follow(7, false);
+async fn a_waiting_acknowledgement_is_lost_with_its_agent() {
+    let mut node = Node::with_leader(&[2]);
     let waiting = node.acknowledge();
-    assert_eq!(node.demands.copy_now(&run(), LIMIT, || Tenure::Pinned).await, Outcome::Uncopied);
-    assert_eq!(node.demands.copy_now(&run(), LIMIT, || Tenure::HandedOver).await, Outcome::Lost);
-    sleep(10 * LIMIT).await;
-    assert_eq!(node.demands.confirmed(), (7, 0));
-    node.demands.follow(0, true);
-    sleep(HOLD_LINGERS / 2).await;
+    node.call().await;
+    node.demands.retain(|_, _| false);
+    assert_eq!(waiting.await.unwrap(), Outcome::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_lists_learns_of_an_uncopied_answer_before_it_leaves() {
+    let node = Node::with_keepers(&[2]);
+    let renew = || {
+        let mut request = RenewRequest::default();
+        node.demands.describe(&mut request, true);
+        let voter = (NodeId(1), String::new());
+        node.demands.follow(Grant { epoch: Epoch(1), voter, has_lists: false });
+        request.overdue_agents
+    };
+    let cluster = "0123456789abcdef".parse().unwrap();
+    let nobody = fleet_client::Identity {
+        cluster,
+        ca_pem: String::new(),
+        certificate_pem: String::new(),
+        key_pem: String::new(),
+        own: None,
+    };
+    fleet_runtime::spawn(node.demands.clone().write_lists(nobody, NodeId(3)));
+    assert!(renew().is_empty());
+    let waiting = node.acknowledge();
+    sleep(2 * LIMIT).await;
     assert!(!waiting.is_finished());
+    assert_eq!(renew(), ["shop/bot"]);
     assert_eq!(waiting.await.unwrap(), Outcome::Uncopied);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_agent_counts_as_uncopied_until_rounds_cover_all_released_answers() {
-    let mut node = Node::with_keepers(&[2]);
-    for _ in 0..2 {
-        assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
-    }
-    node.demands.follow(7, false);
-    for _ in 0..2 {
-        assert_eq!(node.demands.confirmed(), (7, 1));
-        node.confirm().await;
-        sleep(LOOK).await;
-    }
-    assert_eq!(node.demands.confirmed(), (7, 0));
-}
-
-#[test]
-fn an_adopted_agent_counts_as_uncopied_until_the_keeper_has_a_round() {
-    let node = Node::with_keepers(&[2]);
-    node.demands.inherit(run());
-    node.demands.follow(7, false);
-    node.demands.note_applied_round(&run().0, NodeId(3));
-    assert_eq!(node.demands.confirmed(), (7, 1));
-    node.demands.note_applied_round(&run().0, NodeId(2));
-    assert_eq!(node.demands.confirmed(), (7, 0));
 }

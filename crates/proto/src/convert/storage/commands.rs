@@ -184,6 +184,11 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::EndTelling(o) => Wire::EndTelling(super::tell::put_command(o)),
         Op::NoteWrites(o) => Wire::NoteWrites(super::writes::put_command(o)),
         Op::ClaimFleets(o) => Wire::ClaimFleets(super::bounds::put_claims(o)),
+        Op::SetCopyLists(o) => Wire::SetCopyLists(super::writes::put_lists(o)),
+        Op::NoteNewerStates(o) => Wire::NoteNewerStates(super::writes::put_newer(o)),
+        Op::RevokeLease(o) => {
+            Wire::RevokeLease(wire::RevokeLease { node: o.node.0, epoch: o.epoch.0 })
+        }
         Op::SetBans(o) => Wire::SetBans(health::put_bans(o)),
         Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
@@ -629,6 +634,12 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::EndTelling(o) => Op::EndTelling(super::tell::get_command(o)),
         Wire::NoteWrites(o) => Op::NoteWrites(super::writes::get_command(o)?),
         Wire::ClaimFleets(o) => Op::ClaimFleets(super::bounds::get_claims(&o)?),
+        Wire::SetCopyLists(o) => Op::SetCopyLists(super::writes::get_lists(o)?),
+        Wire::NoteNewerStates(o) => Op::NoteNewerStates(super::writes::get_newer(o)?),
+        Wire::RevokeLease(o) => Op::RevokeLease(core::commands::RevokeLease {
+            node: NodeId(o.node),
+            epoch: Epoch(o.epoch),
+        }),
         Wire::SetBans(o) => Op::SetBans(health::get_bans(o)?),
         Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),

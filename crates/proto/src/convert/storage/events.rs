@@ -38,6 +38,7 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         }
         EventKind::HomeAccepted => Wire::HomeAccepted(true),
         EventKind::HomeLost => Wire::HomeLost(true),
+        EventKind::NewerStateFound => Wire::NewerStateFound(true),
         EventKind::AgentChanged { cost } => Wire::AgentChanged(put_cost(*cost)),
         EventKind::ChangeStopped { why } => Wire::ChangeStopped(why.clone()),
         EventKind::ChangeHeld { number, why } => {
@@ -130,6 +131,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         },
         Wire::HomeAccepted(_) => EventKind::HomeAccepted,
         Wire::HomeLost(_) => EventKind::HomeLost,
+        Wire::NewerStateFound(_) => EventKind::NewerStateFound,
         Wire::AgentChanged(cost) => EventKind::AgentChanged { cost: get_cost(cost)? },
         Wire::ChangeStopped(why) => EventKind::ChangeStopped { why },
         Wire::ChangeHeld(w) => EventKind::ChangeHeld { number: w.number, why: w.why },

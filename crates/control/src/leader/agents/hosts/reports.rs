@@ -46,32 +46,44 @@ impl Session {
 
     /// Records confirmed stops that the state waits for.
     async fn confirm_stops(&self, observations: &[Observation]) {
-        let confirms = observations.iter().filter(|observation| observation.gone);
-        let confirms = confirms.filter_map(|observation| {
+        let gone = observations.iter().filter(|observation| observation.gone);
+        let stopped = gone.filter_map(|observation| {
             let id = parse_agent(&observation.fleet, &observation.agent).ok()?;
-            let awaited = self.leader.raft.read(|state| {
+            let generation = self.leader.raft.read(|state| {
                 let agent = state.agent(&id)?;
                 let placement = agent.placement.as_ref().filter(|p| p.node == self.node)?;
                 let stopping = placement.evicting || agent.lifecycle == Lifecycle::Deleting;
                 (stopping && is_stopped(observation, agent)).then_some(agent.generation)
-            });
-            let generation = awaited?;
+            })?;
+            Some((id, generation, observation))
+        });
+        let mut stopped: Vec<(AgentId, Generation, &Observation)> = stopped.collect();
+        let names: Vec<AgentId> = stopped.iter().map(|(id, ..)| id.clone()).collect();
+        let unchecked = self.leader.with_unchecked_homes(self.node, self.epoch, &names).await;
+        stopped.retain(|(id, ..)| !unchecked.contains(id));
+        let confirms = stopped.into_iter().map(|(id, generation, observation)| {
             let (node, epoch, said) = (self.node, self.epoch, observation.clone());
             let has_not_arrived =
                 said.has_not_arrived && self.leader.raft.rules() >= RULES_OF_DESCENT;
+            // The HOME that the agent was to fetch may have gone back. Then the leader chooses again.
+            let must_choose = has_not_arrived
+                && self.leader.raft.read(|state| {
+                    let homes = self.leader.copies.known(state, [&id].into_iter());
+                    homes.known.values().flatten().any(|home| home.is_behind)
+                });
             let build: Build = Box::new(move |draft| {
                 // The agent may have been ordered to run again since the report.
                 let agent = draft.planner.state().agent(&id);
                 let agent = agent.filter(|agent| is_stopped(&said, agent));
                 let agent = agent.ok_or(Rejection::NotStopping(id))?;
-                let moves = agent.lifecycle == Lifecycle::Live;
+                let moves = agent.lifecycle == Lifecycle::Live && !must_choose;
                 let next = moves.then(|| draft.planner.arrive(agent)).flatten();
                 let agent = agent.id.clone();
                 let confirm =
                     ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived };
                 Ok(Operation::ConfirmStopped(confirm))
             });
-            Some(self.leader.proposer.commit(None, SMALL, build))
+            self.leader.proposer.commit(None, SMALL, build)
         });
         // Propose all stops at once, so that they share a log entry if they fit.
         for result in futures::future::join_all(confirms).await {
@@ -176,6 +188,19 @@ impl Session {
             if !self.record(Operation::ReportHomesLost(report), bytes, "lost HOMEs").await {
                 return;
             }
+        }
+    }
+
+    /// Records the states that have more than the HOMEs of their agents. `compares` says whether the
+    /// report of this host may show such a copy.
+    pub(super) async fn report_newer_states(&self, compares: bool, homes: &[host::AbandonedHome]) {
+        let newer = self.leader.raft.read(|state| Copies::newer_states(state, self.node, homes));
+        let mut recorded = self.leader.note_newer(&newer).await;
+        if compares {
+            recorded = recorded.and(self.leader.record_setbacks(self.node).await);
+        }
+        if let Err(status) = recorded {
+            tracing::warn!(%status, "could not record a HOME that is behind; trying again");
         }
     }
 

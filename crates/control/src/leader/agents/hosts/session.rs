@@ -21,7 +21,7 @@ use std::{
 use fleet_client::{connect_node, connect_with_rare_pings};
 use fleet_core::{
     Agent, Desired, Fleet, InstalledRuntimes, Key, Lifecycle, RULES_OF_HOME_COPIES, Record, Role,
-    State,
+    State, rules::RULES_OF_COPY_LISTS,
 };
 use fleet_definition::config_merge;
 use fleet_home::permission;
@@ -302,6 +302,10 @@ impl Session {
             is_undecided: keepers.is_none() && purges.is_empty() && fleet_purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
+            abandoned: self.leader.raft.read(|state| match state.rules() >= RULES_OF_COPY_LISTS {
+                true => copies.abandoned_on(state, self.node),
+                false => Vec::new(),
+            }),
             with_losses: copies.with_losses(self.node),
             room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,
@@ -320,9 +324,13 @@ impl Session {
         let mut answers = response.homes.iter().flat_map(|it| &it.uncopied_answers);
         let has_uncopied = answers.any(|it| Duration::from_millis(it.age_ms) < 2 * HOMES_PAUSE);
         copies.report_room(self.node, response.room);
-        if copies.report(self.node, response.homes) {
+        // A HOME that is behind refuses to update its copies.
+        let has_refusal = response.homes.iter().any(|it| it.round > 0 && !it.problem.is_empty());
+        let is_news: bool = copies.report(self.node, response.homes);
+        if is_news {
             self.leader.driver.wake(&[Topic::Homes]);
         }
+        self.report_newer_states(is_news || has_refusal, &response.with_further_writes).await;
         if has_uncopied {
             self.leader.leases.reports.overdue.notify_one();
         }

@@ -2,27 +2,21 @@
 //!
 //! One witness is enough while its calls work. Otherwise further witnesses try, because the fault
 //! may be the first witness's own.
-//!
-//! A node holds its answers as soon as a call is slow. The verdict would come too late, because a
-//! sick leader hands over at once, and the next leader needs seconds for a verdict of its own.
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::{NodeAddress, scheduler::healing::Call};
 use fleet_proto::host::{Echoed, TryNodeRequest, TryNodeResponse};
 use fleet_types::NodeId;
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{Client, Leader};
 
-/// Pause between two calls. A node must learn of a failure before its first acknowledgement has
-/// waited 10 s for a copy.
+/// Pause between two calls.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Time for which the first witness tries alone.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// Pause between two holds without a verdict, so that a node whose calls are always slow answers.
-const EARLY_HOLD_PAUSE: Duration = Duration::from_secs(30);
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(10);
 const WITNESSES_MAX: usize = 3;
 
@@ -61,12 +55,17 @@ async fn ask(mut witness: Client, node: NodeId, address: &NodeAddress) -> Option
 }
 
 /// Collects the results of the witnesses, until the call of one witness works.
-async fn round(leader: &Leader, node: NodeId, address: &NodeAddress) -> BTreeMap<NodeId, Call> {
+async fn round(
+    leader: &Leader,
+    node: NodeId,
+    address: &NodeAddress,
+    head_start: Duration,
+) -> BTreeMap<NodeId, Call> {
     let mut pending = FuturesUnordered::new();
     for (position, (witness, client)) in witnesses(leader, node).into_iter().enumerate() {
         pending.push(async move {
             if position > 0 {
-                sleep(HEAD_START).await;
+                sleep(head_start).await;
             }
             Some((witness, ask(client, node, address).await?))
         });
@@ -83,25 +82,19 @@ async fn round(leader: &Leader, node: NodeId, address: &NodeAddress) -> BTreeMap
     calls
 }
 
+/// Returns whether no witness can call a node now. A new leader has no witnesses for a moment, and
+/// must assume the worst.
+pub(in crate::leader) async fn is_uncallable(leader: &Leader, node: NodeId) -> bool {
+    let address = leader.raft.read(|state| state.nodes().get(&node).map(|it| it.address.clone()));
+    let Some(address) = address else { return true };
+    let has_witnesses: bool = leader.links.probes.all().contains_key(&node);
+    let calls = round(leader, node, &address, Duration::ZERO).await;
+    !has_witnesses || !calls.is_empty() && calls.values().all(|call| *call != Call::Works)
+}
+
 pub(super) async fn run(leader: &Leader, node: NodeId, address: &NodeAddress) {
-    let mut is_doubted: bool = false;
-    let mut next_early_hold: Instant = Instant::now();
     loop {
-        let mut pending = pin!(round(leader, node, address));
-        let calls = if let Ok(calls) = timeout(HEAD_START, &mut pending).await {
-            calls
-        } else {
-            if Instant::now() >= next_early_hold && leader.leases.is_renewed(node) {
-                next_early_hold = Instant::now() + EARLY_HOLD_PAUSE;
-                leader.leases.reports.set_doubted(node, true);
-            }
-            pending.await
-        };
-        if !calls.is_empty() {
-            let have_failed = calls.values().all(|call| *call != Call::Works);
-            is_doubted = have_failed && leader.leases.is_renewed(node);
-        }
-        leader.leases.reports.set_doubted(node, is_doubted);
+        let calls = round(leader, node, address, HEAD_START).await;
         leader.note_probe(node, |signs| signs.calls = calls);
         sleep(leader.links.probes.pause(PAUSE)).await;
     }

@@ -5,7 +5,7 @@
 //! models. The signs of disks arrive with the node's load, or in place of its renewal.
 //! `lease_port.rs` acts on the one sign that cannot wait.
 
-mod calls;
+pub(in crate::leader) mod calls;
 pub(in crate::leader) mod lease_port;
 mod providers;
 
@@ -95,6 +95,7 @@ impl Links {
                 && let Some(probed) = self.probes.all().get(&node)
             {
                 signs.calls.clone_from(&probed.signs.calls);
+                signs.uncalled_ms = leases.reports.renewal(node).map_or(0, |it| it.uncalled_ms);
                 signs.providers.clone_from(&probed.signs.providers);
                 // With two nodes, nothing tells whose fault a broken link is.
                 signs.unordered =
@@ -138,7 +139,6 @@ fn gives_signs(node: &Node) -> bool {
 }
 
 async fn probe(leader: Leader, node: NodeId, address: NodeAddress, client: Client) {
-    leader.leases.reports.set_doubted(node, false);
     tokio::join!(calls::run(&leader, node, &address), providers::run(&leader, node, client));
 }
 

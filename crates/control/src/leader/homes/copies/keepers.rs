@@ -11,10 +11,14 @@ use std::{
 
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
+    rules::RULES_OF_COPY_LISTS,
     scheduler::{failover::new_keepers, keepers},
 };
 use fleet_home::permission::{self, Permission};
-use fleet_proto::host::{HomeReport, HomeSource};
+use fleet_proto::{
+    convert::host::state_number,
+    host::{HomeReport, HomeSource, StateNumber},
+};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
@@ -36,6 +40,16 @@ pub(super) fn source(state: &State, agent: &Agent) -> Option<NodeId> {
         None => agent.former.filter(|(_, generation)| *generation > Generation(0))?.0,
     };
     (follows && agent.lifecycle == Lifecycle::Live && is_up(state, node)).then_some(node)
+}
+
+/// Returns whether the log lists a node as having every acknowledged write of an agent.
+pub fn is_listed(agent: &Agent, node: NodeId) -> bool {
+    agent.writes().list.as_ref().is_some_and(|list| list.nodes.contains(&node))
+}
+
+/// Returns the value for `HomeSource.given_up`.
+pub(super) fn given_up(state: &State, agent: &Agent) -> Option<StateNumber> {
+    (state.rules() >= RULES_OF_COPY_LISTS).then(|| state_number(agent.writes().given_up))
 }
 
 /// Chooses the nodes that keep copies.
@@ -189,7 +203,7 @@ impl<'a> Choice<'a, '_> {
             }
             let suits = |node: &NodeId| self.may_keep(*node, source);
             let chosen = self.known.succession.chosen.get(&agent.id);
-            let others = || self.known.present_keepers(&agent.id).into_iter().find(suits);
+            let others = || self.known.present_keepers(agent).into_iter().find(suits);
             match chosen.copied().filter(suits).or_else(others) {
                 Some(keeper)
                     if !self.lacks_room(keeper, agent)
@@ -282,6 +296,7 @@ pub fn home_source(
     Some(HomeSource {
         generation_min,
         refuses_damage,
+        given_up: given_up(state, agent),
         ..permit(state, secret, source, &permission)?
     })
 }
@@ -300,6 +315,7 @@ pub(super) fn permit(
         generation,
         generation_min: None,
         refuses_damage: true,
+        given_up: None,
         permission: permission.sign(&permission::key(secret, source)),
     })
 }
@@ -319,12 +335,15 @@ impl Inner {
     }
 
     /// Returns the nodes that keep a copy of a name already. Nodes with an order come first, and
-    /// then nodes that report a copy, the newest first.
-    fn present_keepers(&self, agent: &AgentId) -> Vec<NodeId> {
-        let mut copies: Vec<_> = self.of_name(agent).filter(|it| it.report.is_copy).collect();
-        copies.sort_by_key(|it| (it.report.generation, u64::MAX - it.report.age_ms, it.node));
+    /// then nodes that report a copy: those in the log's list, and then the newest.
+    fn present_keepers(&self, agent: &Agent) -> Vec<NodeId> {
+        let mut copies: Vec<_> = self.of_name(&agent.id).filter(|it| it.report.is_copy).collect();
+        copies.sort_by_key(|it| {
+            let number = (it.report.epoch, it.report.round);
+            (it.report.generation, is_listed(agent, it.node), number, u64::MAX - it.age_ms, it.node)
+        });
         let reported = copies.iter().rev().map(|it| it.node);
-        self.with_orders.of(agent).iter().copied().chain(reported).collect()
+        self.with_orders.of(&agent.id).iter().copied().chain(reported).collect()
     }
 
     /// Returns whether each live node has reported, or has had the time to report.

@@ -4,8 +4,8 @@
 //! which the agent would continue after a loss, so that copies are where the room is. A planned
 //! move makes the agent's next node a second keeper, and begins once that copy is current.
 //!
-//! All of this is in memory only. A new leader asks the hosts what they have, so that no log entry
-//! is needed while copies are updated.
+//! The log lists only the keepers that have every acknowledged write. A new leader asks the hosts
+//! for the rest, so that no log entry is needed while copies are updated.
 //!
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
@@ -15,6 +15,7 @@
 //! `losses.rs` awaits new reports after a loss, and `index.rs` finds the nodes of an agent.
 //! `orders.rs` builds and signs the orders that have changed.
 //! `room.rs` knows the room on disks, and `bursts.rs` postpones the copies of empty HOMEs.
+//! `numbers.rs` finds the HOMEs that are behind another state.
 
 mod bursts;
 mod handover;
@@ -22,6 +23,7 @@ mod histories;
 mod index;
 mod keepers;
 mod losses;
+mod numbers;
 mod on_demand;
 mod orders;
 mod readers;
@@ -45,10 +47,10 @@ use fleet_proto::{
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
 };
 use fleet_runtime::{Timers, clock};
-use fleet_types::{AgentId, Generation, NodeId, Owner, Timestamp};
+use fleet_types::{AgentId, NodeId, Timestamp};
 use futures::FutureExt;
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, RwLock, watch},
     time::{Instant, sleep},
 };
 
@@ -60,7 +62,10 @@ use self::{
     orders::Orders,
     wishes::Wish,
 };
-pub use self::{keepers::home_source, readers::ReadPermit};
+pub use self::{
+    keepers::{home_source, is_listed},
+    readers::ReadPermit,
+};
 use crate::leader::{
     Leader,
     driver::{Duty, Next, Rhythm, Topic},
@@ -171,6 +176,8 @@ pub struct Copies {
     look_needed: Notify,
     /// Signals that planned moves wait for further rounds of their copies.
     rounds_needed: Notify,
+    /// Keeps a list from overtaking the decision that its HOME is behind.
+    pub(super) order_of_lists: RwLock<()>,
 }
 
 impl Default for Copies {
@@ -182,6 +189,7 @@ impl Default for Copies {
             keeper_needed: Notify::new(),
             look_needed: Notify::new(),
             rounds_needed: Notify::new(),
+            order_of_lists: RwLock::default(),
         }
     }
 }
@@ -374,28 +382,7 @@ impl Copies {
             homes.awaited.extend(inner.is_awaited(node.id).then_some(node.id));
         }
         for id in agents {
-            let agent = state.agent(id);
-            // No state belongs to an agent that does not exist yet.
-            let uid = agent.map_or(u32::MAX, |agent| agent.uid);
-            // A copy of generation 0 is not complete.
-            let found = inner.of_name(id).filter(|found| found.report.generation > 0);
-            let found = found.filter(|found| !state.is_purged(id, found.report.uid));
-            let known = found.flat_map(|Found { node, report, age_ms }| {
-                let home = KnownHome {
-                    node,
-                    owner: Owner::of(uid, report.uid, report.foreign_uid),
-                    generation: Generation(report.generation),
-                    is_copy: report.is_copy,
-                    is_final: report.r#final,
-                    current: Timestamp(if report.is_copy && report.is_damaged {
-                        0
-                    } else {
-                        now.0.saturating_sub(age_ms)
-                    }),
-                };
-                agent.and_then(|agent| home.as_of_move(agent)).into_iter().chain([home])
-            });
-            let known: Vec<KnownHome> = known.collect();
+            let known: Vec<KnownHome> = inner.known_states(state, id, now);
             if !known.is_empty() {
                 homes.known.insert(id.clone(), known);
             }
@@ -439,7 +426,7 @@ impl Copies {
                         && (it.report.is_checked || !is_copy)
                 })
             };
-            has(false) && has(true) && agent.writes().loss.is_none()
+            has(false) && has(true) && agent.writes().loss.is_none() && !is_listed(agent, node)
         };
         let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
 

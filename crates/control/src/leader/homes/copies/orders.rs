@@ -9,7 +9,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId};
 
-use super::{Inner, home_source};
+use super::{Inner, home_source, keepers::given_up};
 
 /// The copies that each node is to keep.
 pub(super) type Orders = BTreeMap<NodeId, BTreeMap<AgentId, Arc<KeptCopy>>>;
@@ -30,6 +30,7 @@ impl Inner {
             (it.node_id, it.generation) == (from.0, agent.generation.0)
                 && state.nodes().get(&from).is_some_and(|node| node.address.api == it.address)
                 && it.generation_min == generation_min(agent, keeper)
+                && it.given_up == given_up(state, agent)
                 && it.refuses_damage == (agent.writes().accepted != agent.generation)
         };
         let present = self.orders.get(&keeper).and_then(|orders| orders.get(&agent.id));

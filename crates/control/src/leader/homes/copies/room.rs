@@ -12,12 +12,13 @@ use fleet_proto::{
     convert::host::agent_key,
     host::{DiskRoom, Dispensable, Point, RoomOrders},
 };
+use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
 use tokio::time::Instant;
 
 use super::{
     BEHIND_MS, Copies, Found, Inner,
-    keepers::{is_full, is_up, source},
+    keepers::{is_full, is_listed, is_up, source},
 };
 
 /// Largest age of a report that shows that a node has some files.
@@ -159,13 +160,20 @@ impl Inner {
         found.retain(|it| {
             it.report.generation == agent.generation.0 && self.is_witness(state, it.node, node)
         });
+        // The copy is the last good state if the HOME is damaged, or behind that copy.
+        let is_behind =
+            || self.known_states(state, &agent.id, clock::now()).iter().any(|it| it.is_behind);
+        let is_sound_home = |it: &Found| !it.report.is_copy && !it.report.is_damaged;
         let home: Option<NodeId> = source(state, agent)
-            .filter(|home| found.iter().any(|it| it.node == *home && !it.report.is_copy));
+            .filter(|home| found.iter().any(|it| it.node == *home && is_sound_home(it)))
+            .filter(|_| !is_behind());
         let is_current = |it: &Found| {
             it.report.is_copy && it.age_ms <= BEHIND_MS && self.is_ordered(it.node, &agent.id)
         };
-        let is_superseded: bool =
-            home.is_some() && found.iter().any(is_current) && !self.is_ordered(node, &agent.id);
+        let is_superseded: bool = home.is_some()
+            && found.iter().any(is_current)
+            && !self.is_ordered(node, &agent.id)
+            && !is_listed(agent, node);
         let has_live_home: bool = home.is_some_and(|home| self.has_reported(state, home, LIVE_MAX));
         (is_superseded || has_live_home || !points.is_empty()).then(|| Dispensable {
             agent: Some(agent_key(&agent.id)),

@@ -1,0 +1,135 @@
+//! Decides which lists of keepers a node may store, and finds HOMEs that are behind their copies.
+//!
+//! # Problem
+//! A shorter list lets acknowledgements leave that some copy lacks. That rules out the fence of a
+//! sick node, and the return to a copy that is newer than its HOME.
+//!
+//! # Choice
+//! The leader stores such a list only after it has ruled out both cases. Until then the node holds
+//! its acknowledgements back, and asks again. The leader remembers nothing between two calls.
+//!
+//! # Guarantees
+//! - An agent whose HOME went back continues with the newer copy, unless acknowledgements may have
+//!   left since. In that case the log names the loss before the HOME replaces the copy.
+//! - No acknowledgement waits for the leader's verdict for longer than [`VERDICT_MAX_MS`].
+
+use alloc::vec::Vec;
+
+use fleet_types::{AgentClass, Gap, NodeId, Owner, StateNumber, Timestamp};
+
+use super::homes::KnownHome;
+pub use crate::commands::cluster::revoke_lease::is_safe_to_fence;
+use crate::{
+    commands::{LostHome, NewList, NewerState, SetCopyLists},
+    model::{Agent, Evidence, Node, NodeStatus},
+    state::State,
+};
+
+/// Longest time for which an acknowledgement waits because the leader cannot tell yet whether the
+/// agent should continue elsewhere, in milliseconds.
+pub const VERDICT_MAX_MS: u64 = 45_000;
+
+/// Returns whether a list would rule out the fence of the agent's node.
+pub fn rules_out_fence(agent: &Agent, new: &NewList) -> bool {
+    new.nodes.is_empty() && agent.spec.class == AgentClass::Strict && is_safe_to_fence(agent)
+}
+
+/// Returns the live nodes whose copies the leader must compare with the HOME before it stores a
+/// list. The first list of an epoch may be that of a disk that went back.
+pub fn unchecked_keepers(
+    state: &State,
+    agent: &Agent,
+    command: &SetCopyLists,
+    new: &NewList,
+) -> Vec<NodeId> {
+    let list = agent.writes().list.as_ref();
+    let Some(list) = list.filter(|it| it.generation == new.generation && it.epoch < command.epoch)
+    else {
+        return Vec::new();
+    };
+    let can_report = |node: &&Node| node.status == NodeStatus::Active && !node.health.is_cut_off();
+    let others = state.nodes().values().filter(can_report).map(|node| node.id);
+    let others = others.filter(|node| *node != command.node);
+    // Without a listed keeper in reach, any node may have the newest copy.
+    let has_listed = others.clone().any(|node| list.nodes.contains(&node));
+    others
+        .filter(|it| !new.nodes.contains(it) && (list.nodes.contains(it) || !has_listed))
+        .collect()
+}
+
+/// A copy with writes that the HOME from which it was made lacks now.
+#[derive(Clone, Copy, Debug)]
+struct Ahead {
+    copy: KnownHome,
+    gap: Gap,
+    /// True if no acknowledgement has left the HOME since it went back.
+    is_whole: bool,
+}
+
+/// Returns the newest copy that lies in one of the `gaps` of an agent's HOME.
+fn find_ahead(agent: &Agent, known: &[KnownHome], gaps: &[Gap]) -> Option<Ahead> {
+    let writes = agent.writes();
+    let copies = known.iter().filter(|it| it.is_copy && it.owner == Owner::Present);
+    let ahead = copies.filter(|it| it.number() > writes.given_up).filter_map(|copy| {
+        let gap: Gap = *gaps.iter().find(|gap| gap.contains(copy.number()))?;
+        // A daemon stores a list before its first acknowledgement.
+        let is_whole = writes.list.as_ref().is_some_and(|list| {
+            // The list of a later generation says nothing about this HOME, so the numbers decide.
+            copy.generation.0 == gap.before.generation
+                && (list.generation > copy.generation
+                    || StateNumber::start_of(list.generation.0, list.epoch.0) < gap.before)
+        });
+        Some(Ahead { copy: *copy, gap, is_whole: is_whole && copy.is_sound() })
+    });
+    ahead.max_by_key(|it| it.copy.number())
+}
+
+/// Marks a HOME with these `gaps` as behind if a copy is ahead of it, and also the copies that were
+/// made of that HOME since.
+pub fn mark_behind(agent: &Agent, known: &mut [KnownHome], gaps: &[Gap]) {
+    let Some(Ahead { copy, gap, is_whole: true }) = find_ahead(agent, known, gaps) else { return };
+    for home in known.iter_mut().filter(|it| it.owner == copy.owner) {
+        home.is_behind |=
+            home.generation == copy.generation && (!home.is_copy || home.number() > gap.before);
+    }
+}
+
+/// The leader's answer to a HOME that is behind a copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Setback {
+    /// The agent leaves the HOME, and continues with the copy.
+    Return(LostHome),
+    /// The agent stays, and the log names the loss.
+    Loss(NewerState),
+}
+
+/// Compares the HOME of a placed agent, which has these `gaps`, with its copies.
+pub fn find_setback(agent: &Agent, known: &[KnownHome], gaps: &[Gap]) -> Option<Setback> {
+    agent.placement.as_ref().filter(|it| it.home_lost == Timestamp(0))?;
+    let Ahead { copy, gap, is_whole } = find_ahead(agent, known, gaps)?;
+    let id = agent.id.clone();
+    let generation = agent.generation;
+    Some(if is_whole && gap.before.generation == generation.0 {
+        // Later writes went with the disk, so the agent need not wait for them.
+        Setback::Return(LostHome { agent: id, generation, left: copy.current })
+    } else {
+        let number = copy.number();
+        Setback::Loss(NewerState { agent: id, generation, node: copy.node, number, is_loss: true })
+    })
+}
+
+/// Returns the record for the HOME of `generation` on `node`, if a failover has left that HOME
+/// behind, and the log does not know yet that it has further writes.
+pub fn abandoned_home(agent: &Agent, node: NodeId, generation: u64) -> Option<NewerState> {
+    agent.placement.as_ref().filter(|it| it.evidence != Evidence::ConfirmedEmpty)?;
+    agent.former.filter(|(former, last)| (*former, last.0) == (node, generation))?;
+    let newer = NewerState {
+        agent: agent.id.clone(),
+        generation: agent.generation,
+        node,
+        // The HOME has more than any numbered state of its generation.
+        number: StateNumber::start_of(generation + 1, 0),
+        is_loss: false,
+    };
+    newer.is_news(agent).then_some(newer)
+}

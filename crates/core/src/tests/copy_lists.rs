@@ -1,0 +1,121 @@
+//! The list in the log decides whether a failover loses anything, and no late call changes it.
+
+use fleet_types::{Gap, Generation, NodeId, StateNumber};
+
+use super::home_choice::{copy, follow, homes, id, lose, place, placed, with_agent};
+use crate::{
+    commands::{NewList, NoteNewerStates, RevokeLease, SetCopyLists},
+    scheduler::{
+        homes::{Homes, KnownHome},
+        lists::{Setback, find_setback},
+    },
+    tests::fixtures::command,
+    *,
+};
+
+fn commit(state: &mut State, operation: Operation) -> bool {
+    apply(state, 2_000, &command(operation)).is_ok()
+}
+
+fn list(state: &mut State, node: NodeId, stamp: u64, nodes: &[NodeId]) -> bool {
+    let lists = vec![NewList { agent: id(), generation: Generation(1), nodes: nodes.into() }];
+    let set = SetCopyLists { node, epoch: state.nodes()[&node].epoch, stamp, lists };
+    commit(state, Operation::SetCopyLists(set.clone())) && set.is_stored(state, &set.lists[0])
+}
+
+fn numbered(node: NodeId, round: u64, behind_ms: u64) -> KnownHome {
+    KnownHome { round: (1, round), ..copy(node, 1, behind_ms) }
+}
+
+fn has_loss(state: &State) -> bool {
+    state.agent(&id()).unwrap().writes().loss.is_some()
+}
+
+/// Returns three nodes with an agent on the first one, whose list has the third one.
+fn with_list() -> (State, Vec<NodeId>) {
+    let (mut state, nodes) = with_agent(follow());
+    assert!(list(&mut state, nodes[0], 5, &[nodes[2]]));
+    (state, nodes)
+}
+
+#[test]
+fn the_highest_number_wins_and_a_listed_copy_of_any_allowed_age_is_no_loss() {
+    let (mut state, nodes) = with_list();
+    lose(&mut state, &homes(vec![numbered(nodes[1], 3, 1), numbered(nodes[2], 13, 50_000)]));
+    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[2], None)), false));
+}
+
+#[test]
+fn a_copy_that_is_not_listed_means_a_wait_and_then_a_loss_however_young_it_looks() {
+    let (mut state, nodes) = with_list();
+    let former_keeper = homes(vec![numbered(nodes[1], 3, 1)]);
+    lose(&mut state, &former_keeper);
+    assert_eq!(placed(&state), None);
+    let left = state.agent(&id()).unwrap().left;
+    place(&mut state, &Homes { patient_since: left, ..former_keeper });
+    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[1], None)), true));
+}
+
+#[test]
+fn a_listed_keeper_of_the_last_release_beats_an_old_copy_with_a_number() {
+    let (mut state, nodes) = with_list();
+    lose(&mut state, &homes(vec![numbered(nodes[1], 3, 1), copy(nodes[2], 1, 3_000)]));
+    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[2], None)), false));
+}
+
+#[test]
+fn an_earlier_list_never_replaces_a_later_one() {
+    let (mut state, nodes) = with_list();
+    assert!(list(&mut state, nodes[0], 7, &[]) && !list(&mut state, nodes[0], 6, &[nodes[2]]));
+    assert!(state.agent(&id()).unwrap().writes().are_uncopied);
+}
+
+#[test]
+fn a_revocation_and_an_empty_list_exclude_each_other() {
+    let (mut state, nodes) = with_list();
+    let revoke = RevokeLease { node: nodes[0], epoch: state.nodes()[&nodes[0]].epoch };
+    let mut emptied = state.clone();
+    assert!(list(&mut emptied, nodes[0], 6, &[]));
+    commit(&mut emptied, Operation::RevokeLease(revoke.clone()));
+    assert!(!emptied.nodes()[&nodes[0]].is_revoked);
+
+    commit(&mut state, Operation::RevokeLease(revoke));
+    let mut state = State::restore(state.records());
+    assert!(!list(&mut state, nodes[0], 6, &[]));
+    let Node { storage, report, .. } = state.nodes()[&nodes[0]].clone();
+    let register = RegisterNode { node: nodes[0], storage, held: None, report: report.unwrap() };
+    assert!(!commit(&mut state, Operation::RegisterNode(register.clone())));
+    lose(&mut state, &homes(vec![numbered(nodes[2], 13, 3_000)]));
+    assert!(commit(&mut state, Operation::RegisterNode(register)));
+}
+
+#[test]
+fn a_node_that_goes_back_to_the_last_release_takes_the_lists_of_its_agents_with_it() {
+    let (mut state, nodes) = with_list();
+    let Node { storage, report, .. } = state.nodes()[&nodes[0]].clone();
+    let report = NodeReport { rules: 12, ..report.unwrap() };
+    commit(
+        &mut state,
+        Operation::RegisterNode(RegisterNode { node: nodes[0], storage, held: None, report }),
+    );
+    assert_eq!(state.agent(&id()).unwrap().writes().list, None);
+}
+
+#[test]
+fn a_home_that_went_back_is_left_unless_it_has_acknowledged_since_and_is_named_once() {
+    let (mut state, nodes) = with_list();
+    let epoch = state.nodes()[&nodes[0]].epoch.0;
+    let ahead = [KnownHome { round: (epoch, 38), ..copy(nodes[2], 1, 3_000) }];
+    let after = StateNumber { generation: 1, epoch, round: 10 };
+    let gaps = [Gap { after, before: StateNumber::start_of(1, epoch + 1) }];
+    let find = |state: &State| find_setback(state.agent(&id()).unwrap(), &ahead, &gaps);
+    assert!(matches!(find(&state), Some(Setback::Return(_))));
+
+    let Node { storage, report, .. } = state.nodes()[&nodes[0]].clone();
+    let register = RegisterNode { node: nodes[0], storage, held: None, report: report.unwrap() };
+    commit(&mut state, Operation::RegisterNode(register));
+    assert!(list(&mut state, nodes[0], 1, &[nodes[1]]));
+    let Some(Setback::Loss(newer)) = find(&state) else { panic!("no loss") };
+    commit(&mut state, Operation::NoteNewerStates(NoteNewerStates { states: vec![newer] }));
+    assert!(has_loss(&state) && find(&state).is_none());
+}
