@@ -14,8 +14,8 @@ use fleet_types::{AgentClass, Generation, Owner, Timestamp};
 
 use crate::{
     Mistake,
-    replica::START,
-    world::{Machine, NODES, World},
+    replica::{NODES, START},
+    world::{Machine, World},
 };
 
 /// The time for which the leader has missed the reports of unheard nodes.

@@ -3,8 +3,11 @@
 //! The state machine, the scheduler, `Start` and `Fetch` are the real ones. `leader.rs` and
 //! `hosts.rs` imitate the code around them, `world.rs` has the state, and `judge.rs` the promises.
 //! A failure prints a shortest list of steps. The agent begins on node 0.
+//!
+//! In this search the agent acknowledges nothing. `acknowledgements/` has a second search for that.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test may")]
 
+mod acknowledgements;
 mod hosts;
 mod judge;
 mod leader;
@@ -13,11 +16,7 @@ mod world;
 
 use stateright::{Checker, Model, Property};
 
-use self::{
-    judge::Verdict,
-    leader::Waited,
-    world::{NODES, World},
-};
+use self::{judge::Verdict, leader::Waited, replica::NODES, world::World};
 
 /// A deliberate mistake, which proves that the check can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

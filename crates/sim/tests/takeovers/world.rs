@@ -2,20 +2,14 @@
 
 use std::hash::{Hash, Hasher};
 
-use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, CreateAgents, Desired, MovePolicy, MoveRule, Node,
-    NodeStatus, Operation, RULES, SetMovePolicy, State,
-};
-use fleet_sim::founding;
-use fleet_types::NodeId;
+use fleet_core::{Agent, Node, NodeStatus, Operation, RULES};
+use fleet_types::{AgentClass, NodeId};
 
 use crate::{
     Mistake, Search,
     judge::Verdict,
-    replica::{Replica, START, apply},
+    replica::{NODES, Replica, START, Setting},
 };
-
-pub const NODES: usize = 3;
 
 /// A HOME or a copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,38 +68,12 @@ pub struct World {
     pub mistake: Option<Mistake>,
 }
 
-/// Returns a state with an agent on the first node.
-fn found(rules: u32) -> &'static Replica {
-    let mut state = State::default();
-    let mut entries = 0;
-    let mut commit = |state: &mut State, operation| {
-        entries += 1;
-        apply(rules, state, entries, operation);
-    };
-    founding::found(NODES as u64).into_iter().for_each(|it| commit(&mut state, it));
-    let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
-    commit(&mut state, Operation::SetMovePolicy(SetMovePolicy { policy }));
-    for node in state.nodes().clone().values() {
-        commit(&mut state, founding::register(node));
-    }
-    let create = CreateAgents {
-        fleet: "f".parse().unwrap(),
-        agents: vec![AgentDraft {
-            name: "a".parse().unwrap(),
-            node: state.nodes().keys().next().copied(),
-            spec: AgentSpec::new(founding::exec(), 1),
-            desired: Desired::Running,
-        }],
-        admission: Admission::Unchecked,
-    };
-    commit(&mut state, Operation::CreateAgents(create));
-    Replica::of(state, rules, entries)
-}
-
 impl World {
     /// Returns a cluster whose agent runs on node 0, and has no copy yet.
     pub fn new(search: &Search, slow_nodes: &[usize]) -> Self {
-        let state = found(if search.mistake == Some(Mistake::OldRules) { 10 } else { RULES });
+        let rules = if search.mistake == Some(Mistake::OldRules) { 10 } else { RULES };
+        let state =
+            Replica::found(Setting { rules, class: AgentClass::Strict, reads_epochs: false });
         let mut world = Self {
             state,
             now_ms: START.0,
@@ -129,7 +97,7 @@ impl World {
     }
 
     pub fn commit(&mut self, operation: Operation) {
-        self.state = self.state.after(operation);
+        self.state = self.state.after(operation).unwrap();
     }
 
     /// Advances the clock. A running agent writes all the time.
@@ -182,7 +150,7 @@ fn order(times: [u64; 2 * NODES + 1]) -> u32 {
 /// the search ends only because the hash has the order of times instead of the times.
 impl Hash for World {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (self.state.number, self.running, self.faults, self.commands, self.verdict).hash(hasher);
+        (self.state, self.running, self.faults, self.commands, self.verdict).hash(hasher);
         // The last entry of each array keeps its first value.
         let mut writes = [self.owed_ms; 2 * NODES + 1];
         let mut updates = [0; 2 * NODES + 1];
