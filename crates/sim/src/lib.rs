@@ -9,12 +9,15 @@
 //! after every step. Then the faults end, and every agent must be placed and running within a time
 //! limit.
 //!
-//! The simulation leaves out Raft's log and the guard's kernel timer; [`homes`] has lost disks.
-//! [`tasks`] has the queues of agents. The log is
-//! assumed to be one ordered sequence. Several nodes may believe to lead, but only a leader with a
-//! quorum may grant leases.
+//! The simulation leaves out Raft's log and the guard's kernel timer. The log is assumed to be one
+//! ordered sequence. Several nodes may believe to lead, but only a leader with a quorum may grant
+//! leases.
+//!
+//! [`copies`] has acknowledgements and disks that go back, [`homes`] the names that agents inherit,
+//! and [`tasks`] the queues of agents.
 #![forbid(unsafe_code)]
 
+pub mod copies;
 pub mod founding;
 pub mod homes;
 pub mod invariants;

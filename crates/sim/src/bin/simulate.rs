@@ -1,12 +1,15 @@
 //! Implements `cargo xtask sim`.
 #![allow(clippy::print_stdout, reason = "the program reports on standard output")]
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Parser;
 use fleet_sim::{
-    Mistake, Options,
+    Broken, Mistake, Options, copies,
     lease::{self, AgentClass, Outcome},
 };
 
@@ -34,7 +37,16 @@ struct Args {
     /// causes, in a hundredth of the runs.
     #[arg(long)]
     leases: Option<u64>,
+    /// Simulate this number of worlds with acknowledgements and copies, and count the seeds until
+    /// each planted mistake is found. With --seed, print the story of that world.
+    #[arg(long, conflicts_with = "leases")]
+    copies: Option<u64>,
 }
+
+/// Number of seeds within which each planted mistake about copies must be found.
+const MISTAKE_SEEDS: u64 = 1_000;
+/// Most failed worlds that are printed for each promise.
+const FAILURES_SHOWN: usize = 20;
 
 /// Runs simulated worlds until one breaks a promise or the time is over.
 fn main() -> Result<()> {
@@ -43,7 +55,18 @@ fn main() -> Result<()> {
     if let Some(count) = args.leases {
         return leases(seed, count);
     }
-    let end = Instant::now() + Duration::from_secs(args.seconds);
+    match args.copies {
+        Some(_) if args.seed.is_some() => return tell_story(seed),
+        Some(count) => return copy_worlds(seed, count),
+        None => {}
+    }
+    let mut time = Duration::from_secs(args.seconds);
+    if args.seed.is_none() {
+        let share = time / 3;
+        copy_worlds_for(seed, share)?;
+        time -= share;
+    }
+    let end = Instant::now() + time;
     let (mut worlds, mut fences, mut entries) = (0_u64, 0, 0);
     loop {
         let options = Options { seed, steps: args.steps, machines: args.machines, mistake: None };
@@ -67,6 +90,77 @@ fn main() -> Result<()> {
         seed = seed.wrapping_add(1);
     }
     println!("{worlds} worlds, {entries} entries, {fences} fences: every promise held");
+    Ok(())
+}
+
+fn replay(seed: u64, broken: &Broken) -> String {
+    format!("{}: {}\nreplay: cargo xtask sim --copies 1 --seed {seed}", broken.promise, broken.seen)
+}
+
+fn tell_story(seed: u64) -> Result<()> {
+    let (story, end) = copies::story(seed, None);
+    println!("{}", story.join("\n"));
+    let tally = end.map_err(|broken| anyhow!("{}: {}", broken.promise, broken.seen))?;
+    println!("{}", tally.open_faults().next().unwrap_or("every promise held"));
+    Ok(())
+}
+
+/// Runs worlds with copies until one breaks a promise or the time is over.
+fn copy_worlds_for(first: u64, time: Duration) -> Result<()> {
+    let began = Instant::now();
+    let mut worlds = 0;
+    while began.elapsed() < time {
+        let seed = first.wrapping_add(worlds);
+        if let Err(broken) = copies::run(seed, None) {
+            bail!(replay(seed, &broken));
+        }
+        worlds += 1;
+    }
+    println!("{worlds} worlds with copies: no new fault");
+    Ok(())
+}
+
+/// Runs `count` worlds with copies, and then looks for each planted mistake.
+fn copy_worlds(first: u64, count: u64) -> Result<()> {
+    let began = Instant::now();
+    let seeds = |count: u64| (0..count).map(move |k| first.wrapping_add(k));
+    let mut tally = copies::Tally::default();
+    let mut failures: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut open_faults: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut faulty: u64 = 0;
+    for seed in seeds(count) {
+        match copies::run(seed, None) {
+            Ok(world) => {
+                tally.add(&world);
+                faulty += u64::from(world.open_faults().next().is_some());
+                open_faults.extend(world.open_faults().map(|fault| (fault, seed)));
+            }
+            Err(broken) => failures.entry(broken.promise).or_default().push(replay(seed, &broken)),
+        }
+    }
+    for (what, count) in &tally.0 {
+        let example = open_faults.get(what).map(|seed| format!(" (seed {seed})"));
+        println!("{count:10} {what}{}", example.unwrap_or_default());
+    }
+    for (promise, worlds) in &failures {
+        println!("{} worlds broke the promise \"{promise}\"", worlds.len());
+        worlds.iter().take(FAILURES_SHOWN).for_each(|world| println!("{world}"));
+    }
+    let failed: usize = failures.values().map(Vec::len).sum();
+    let took = began.elapsed().as_secs_f64();
+    println!("{count} worlds in {took:.1} s from seed {first}");
+    println!("{failed} failed, and {faulty} more met an open fault");
+    if failed > 0 {
+        bail!("{failed} worlds broke a promise");
+    }
+    for mistake in copies::Mistake::ALL {
+        let mut worlds = seeds(MISTAKE_SEEDS).zip(1..);
+        let found = worlds.find_map(|(seed, n)| Some((n, copies::run(seed, Some(mistake)).err()?)));
+        let Some((n, broken)) = found else {
+            bail!("{mistake:?} was not found in {MISTAKE_SEEDS} worlds");
+        };
+        println!("{mistake:?}: world {n} broke the promise \"{}\"", broken.promise);
+    }
     Ok(())
 }
 

@@ -3,6 +3,9 @@
 //! The leader decides with the real [`fleet_core`], and hosts with the real [`Start`] and
 //! [`Descent`]. A HOME is a list of writes. `promises.rs` has the checks, `disk.rs` the states of
 //! a node, and this file the faults and the leader.
+//!
+//! The agent acknowledges nothing, so its node stores no list, and its copies have no numbers.
+//! [`crate::copies`] judges acknowledgements, and what a disk that goes back may cost.
 
 mod disk;
 mod promises;

@@ -1,0 +1,352 @@
+//! Judges the promises about writes by the truth: which writes are on which disk.
+//!
+//! A write is lost when an acknowledgement leaves a HOME that lacks it. Until then the cluster may
+//! still change its mind. The judge reads the log only to learn when the cluster decides, which
+//! losses it names, and which keepers it could have relied on.
+//!
+//! The tally counts each stated limit of the design under a name that begins with "excused". Names
+//! that begin with "open fault" count broken promises whose cause is known, and is not mended yet.
+//! Such a world goes on, so that a search with random seeds fails only for a new fault.
+
+use fleet_supervision::acknowledgements::Release;
+use fleet_types::{AgentClass, Epoch, Gap, Generation, NodeId, StateNumber, Timestamp};
+
+use super::{
+    NODES_MAX, World,
+    disk::{Files, Kept, Writes},
+    index_of,
+};
+
+/// Time for which a node must have been reachable before a decision, so that its report is there.
+const NOTICE_MS: u64 = 2_000;
+
+// Cases in which a named loss includes writes that a reachable node has.
+const STICKY_RETURNS: &str = "open fault: a sticky agent returned to a copy after it acknowledged";
+const STRICT_RETURNS: &str = "open fault: a strict agent returned to a copy after it acknowledged";
+const COPY_OF_OLD_HOME: &str = "open fault: a copy of an old HOME outranked an unlisted copy";
+const BOTH_WENT_BACK: &str = "open fault: the listed copy went further back than the HOME";
+const LIST_OUTRANKS: &str = "excused: a listed copy outranked a sticky agent's later copy";
+// Cases in which such a loss may also lack its name.
+const LISTED_WENT_BACK: &str = "open fault: a listed copy that went back outranked a later copy";
+const CHOICE_WENT_BACK: &str = "open fault: the chosen state went back before the start";
+
+fn union(all: impl IntoIterator<Item = Writes>) -> Writes {
+    all.into_iter().fold(Writes::NONE, |union, writes| union | writes)
+}
+
+/// The truth about the writes of one agent.
+#[derive(Clone, Default)]
+pub(super) struct Account {
+    /// Number of all writes.
+    pub(super) written: u32,
+    /// The acknowledged writes that are not lost.
+    pub(super) owed: Writes,
+    /// The acknowledged writes that are lost.
+    lost: Writes,
+    /// For each node, the writes that it had at a decision since the latest acknowledgement. The
+    /// node has been reachable ever since.
+    offered: [Writes; NODES_MAX],
+    /// The writes that no reachable node had at such a decision.
+    out_of_reach: Writes,
+    /// The writes that the leader could not rank rightly at such a decision, with the reason.
+    limits: Vec<(&'static str, Writes)>,
+    /// True if the log has named a loss since the latest acknowledgement.
+    is_named: bool,
+    /// True if an operator has accepted any copy since the latest acknowledgement.
+    pub(super) is_accepted: bool,
+    /// For each node, the writes that it had before a fault of its disk.
+    erased: [Writes; NODES_MAX],
+    /// For each node, those of these writes that an old image lacks.
+    taken_back: [Writes; NODES_MAX],
+    /// The writes that a HOME which went back has acknowledged without a listed keeper.
+    unlisted: Writes,
+    /// The writes that no copy has had since the fault of a disk.
+    uncopied: Writes,
+    /// Writes that a HOME lost when it went back. The log must name them once their copy returns.
+    pub(super) unnamed: Writes,
+    /// The generation of the latest start.
+    pub(super) started: u64,
+    /// Time of the latest acknowledgement with a copy.
+    pub(super) served_ms: u64,
+}
+
+/// What the log has decided about one agent.
+pub(super) struct Decided {
+    generation: Generation,
+    list: Option<(Generation, Epoch)>,
+    loss: Option<(NodeId, Timestamp)>,
+}
+
+impl World {
+    /// Notes which nodes are up, and have all their links.
+    pub(super) fn note_reach(&mut self) {
+        for node in self.nodes() {
+            let machine = &self.machines[node];
+            let links = self.machines.iter().map(|other| other.blocked_until_ms[node]);
+            let faults = links.chain([machine.cut_until_ms, machine.uncallable_until_ms]);
+            let is_reachable = faults.max() <= Some(self.now_ms)
+                && machine.daemon.is_some()
+                && machine.epoch == Some(self.node(node).epoch);
+            let since_ms = machine.reachable_since_ms.unwrap_or(self.now_ms);
+            self.machines[node].reachable_since_ms = is_reachable.then_some(since_ms);
+            if !is_reachable {
+                self.accounts.iter_mut().for_each(|it| it.offered[node] = Writes::NONE);
+            }
+        }
+    }
+
+    fn was_reachable(&self, node: usize, decided_ms: u64) -> bool {
+        self.machines[node].reachable_since_ms.is_some_and(|at_ms| at_ms + NOTICE_MS <= decided_ms)
+    }
+
+    /// Notes that a node has an empty disk, or an old image instead of its `former` disk.
+    pub(super) fn note_disk_fault(&mut self, node: usize, former: &[Files]) {
+        for agent in self.agents() {
+            let record = self.agent(agent);
+            let source = record.placement.as_ref().map(|it| index_of(it.home.unwrap_or(it.node)));
+            let is_chosen =
+                source == Some(node) && self.accounts[agent].started != record.generation.0;
+            let account = &mut self.accounts[agent];
+            let copied = union(self.machines.iter().map(|machine| machine.disk[agent].in_copy()));
+            account.uncopied |= account.owed - copied;
+            account.unnamed = account.unnamed & copied;
+            let files = &self.machines[node].disk[agent];
+            account.erased[node] |= former[agent].in_any();
+            // A missing state can be noticed, so an empty disk excuses nothing.
+            let has_state = files.home.is_some() || files.copy.is_some();
+            if has_state {
+                account.taken_back[node] |= account.erased[node] - files.in_newest();
+                account
+                    .limits
+                    .extend(is_chosen.then_some((CHOICE_WENT_BACK, account.taken_back[node])));
+            }
+        }
+    }
+
+    pub(super) fn note_copy(&mut self, node: usize, agent: usize) {
+        let copied = self.machines[node].disk[agent].in_copy();
+        let account = &mut self.accounts[agent];
+        account.taken_back[node] = account.taken_back[node] - copied;
+        account.uncopied = account.uncopied - copied;
+    }
+
+    pub(super) fn note_start(&mut self, node: usize, agent: usize) {
+        let Some(home) = &self.machines[node].disk[agent].home else { return };
+        let account = &mut self.accounts[agent];
+        account.started = home.generation;
+        if !home.went_back && !std::mem::take(&mut account.unnamed).is_empty() {
+            self.tally.count("excused: the HOME that went back was left before its copy returned");
+        }
+    }
+
+    pub(super) fn note_acknowledged(
+        &mut self,
+        node: usize,
+        agent: usize,
+        write: Writes,
+        release: Release,
+    ) {
+        let missing = self.accounts[agent].owed - self.machines[node].disk[agent].in_home();
+        if !missing.is_empty() {
+            self.judge_loss(node, agent, missing);
+        }
+        let machine = &self.machines[node];
+
+        let account = &mut self.accounts[agent];
+        let is_unlisted = machine.notes[agent].untold.is_some() || release != Release::Copied;
+        if is_unlisted && machine.disk[agent].has_old_home() {
+            account.unlisted |= write;
+        }
+        account.owed = (account.owed - missing) | write;
+        account.lost |= missing;
+        account.offered = Default::default();
+        account.out_of_reach = Writes::NONE;
+        account.limits.clear();
+        account.is_named = false;
+        account.is_accepted = false;
+        if release == Release::Copied {
+            account.served_ms = self.now_ms;
+        }
+        self.tally.count("acknowledgements");
+    }
+
+    fn judge_loss(&mut self, node: usize, agent: usize, missing: Writes) {
+        tell!(self, "JUDGE a{agent} has lost {missing}");
+        let class = self.class(agent);
+        let account = &self.accounts[agent];
+        let is_accepted = account.is_accepted && class == AgentClass::Sticky;
+        let offered = union(account.offered) & missing;
+        if !offered.is_empty() {
+            let returns = if class == AgentClass::Sticky { STICKY_RETURNS } else { STRICT_RETURNS };
+            let mut limits = account.limits.iter().copied().chain([(returns, account.unlisted)]);
+            match limits.find(|(_, writes)| writes.contains(offered)) {
+                Some((limit, _))
+                    if account.is_named
+                        || is_accepted
+                        || [CHOICE_WENT_BACK, LISTED_WENT_BACK].contains(&limit) =>
+                {
+                    self.tally.count(limit)
+                }
+                _ => {
+                    let seen = format!("the {class} a{agent} goes on without {offered}");
+                    self.fail("no write is lost while a reachable node has it", seen);
+                }
+            }
+        } else if account.is_named {
+            self.tally.count("named losses");
+        } else if is_accepted {
+            self.tally.count("excused: only the operator's consent names a sticky agent's loss");
+        } else {
+            self.judge_unnamed_loss(node, agent, missing);
+        }
+    }
+
+    /// Judges a loss without a name, which only an old image of a disk can explain.
+    fn judge_unnamed_loss(&mut self, node: usize, agent: usize, missing: Writes) {
+        let account = &mut self.accounts[agent];
+        let unexplained = missing - union(account.taken_back);
+        if !unexplained.is_empty() {
+            return self.fail("each loss is named", format!("a{agent} has lost {unexplained}"));
+        }
+        let copied = missing - account.uncopied;
+        let in_homes = union(self.machines.iter().map(|machine| machine.disk[agent].in_home()));
+        if copied.is_empty() || !self.machines[node].disk[agent].has_old_home() {
+            self.tally.count("excused: no node in reach knew that a disk went back");
+        } else if in_homes.contains(copied) {
+            self.tally.count("open fault: the copy that showed an old disk became a former HOME");
+        } else {
+            account.unnamed |= copied - in_homes;
+            self.tally.count("losses that a copy shows later");
+        }
+    }
+
+    pub(super) fn decisions(&self) -> Vec<Decided> {
+        let decided = |agent: &fleet_core::Agent| Decided {
+            generation: agent.generation,
+            list: agent.writes().list.as_ref().map(|list| (list.generation, list.epoch)),
+            loss: agent.writes().loss,
+        };
+        self.agents().map(|agent| decided(self.agent(agent))).collect()
+    }
+
+    /// Judges what an entry has changed. The leader proposed it at `decided_ms`.
+    pub(super) fn judge_entry(&mut self, before: &[Decided], decided_ms: u64) {
+        for (agent, (old, new)) in before.iter().zip(self.decisions()).enumerate() {
+            let placement = self.agent(agent).placement.as_ref();
+            let source = placement.map(|it| index_of(it.home.unwrap_or(it.node)));
+            let is_placed = new.generation != old.generation;
+            // The first list of an epoch lets a HOME go on that may have gone back.
+            let goes_on =
+                old.list.zip(new.list).is_some_and(|(old, new)| old.0 == new.0 && old.1 < new.1);
+            if let Some(source) = source.filter(|_| is_placed || goes_on) {
+                self.note_decision(agent, source, decided_ms);
+            }
+            if new.loss != old.loss {
+                tell!(self, "JUDGE the log names a loss of a{agent}");
+                match source.filter(|_| is_placed) {
+                    Some(source) => self.judge_alarm(agent, source, decided_ms),
+                    None => self.judge_late_alarm(agent),
+                }
+                self.accounts[agent].is_named = true;
+                self.accounts[agent].unnamed = Writes::NONE;
+            }
+        }
+    }
+
+    /// Notes what the reachable nodes have while the cluster chooses the state on `source`.
+    fn note_decision(&mut self, agent: usize, source: usize, decided_ms: u64) {
+        let mut absent = self.accounts[agent].owed - self.machines[source].disk[agent].in_newest();
+        for node in self.nodes() {
+            if self.was_reachable(node, decided_ms) {
+                let writes = self.machines[node].disk[agent].in_any();
+                let account = &mut self.accounts[agent];
+                account.offered[node] |= writes - account.out_of_reach;
+                absent = absent - writes;
+            }
+        }
+        self.accounts[agent].out_of_reach |= absent;
+        self.note_limits(agent, source, decided_ms);
+    }
+
+    /// Notes the writes that the state on `source` may lack although the leader has to favour it.
+    fn note_limits(&mut self, agent: usize, source: usize, decided_ms: u64) {
+        let taken_back = self.accounts[agent].taken_back;
+        if self.machines[source].epoch.is_none() {
+            self.accounts[agent].limits.push((CHOICE_WENT_BACK, taken_back[source]));
+        }
+        let list = self.agent(agent).writes().list.as_ref();
+        let Some((list, copy)) = list.zip(self.machines[source].disk[agent].copy) else { return };
+        let is_later = |copy: &Kept| {
+            copy.number.generation == list.generation.0 && copy.number.epoch > list.epoch.0
+        };
+        let files = || self.machines.iter().map(|machine| &machine.disk[agent]);
+        let listed = || list.nodes.iter().copied().map(index_of);
+        let mut limits = Vec::new();
+        if listed().any(|node| node == source) {
+            let in_old_homes = union(files().filter(|it| it.has_old_home()).map(Files::in_home));
+            limits.push((BOTH_WENT_BACK, taken_back[source] & in_old_homes));
+            let later =
+                union(files().filter_map(|it| it.copy).filter(is_later).map(|it| it.writes));
+            limits.push((LISTED_WENT_BACK, taken_back[source] & later));
+            limits.extend(
+                (self.class(agent) == AgentClass::Sticky).then_some((LIST_OUTRANKS, later)),
+            );
+        } else if is_later(&copy) && !listed().any(|node| self.was_reachable(node, decided_ms)) {
+            limits.push((COPY_OF_OLD_HOME, union(taken_back)));
+        }
+        self.accounts[agent].limits.extend(limits);
+    }
+
+    /// Judges a loss that the log names for an agent that continues with the state on `source`.
+    fn judge_alarm(&mut self, agent: usize, source: usize, decided_ms: u64) {
+        let account = &self.accounts[agent];
+        let files = &self.machines[source].disk[agent];
+        if !files.in_newest().contains(account.owed) {
+            return;
+        }
+        if self.class(agent) != AgentClass::Strict {
+            return self.tally.count("excused: an alarm for a sticky agent");
+        }
+        let Some(list) = &self.agent(agent).writes().list else { return };
+        let is_proof = |node: usize| {
+            let files = &self.machines[node].disk[agent];
+            let is_listed = list.nodes.iter().any(|it| index_of(*it) == node);
+            let copy =
+                files.copy.filter(|it| is_listed && it.number.generation >= list.generation.0);
+            let home = files.home.as_ref().filter(|it| it.generation >= list.generation.0);
+            self.was_reachable(node, decided_ms)
+                && (copy.is_some_and(|copy| copy.writes.contains(account.owed))
+                    || home.is_some_and(|home| !home.went_back))
+        };
+        match self.nodes().find(|node| is_proof(*node)) {
+            Some(node) => {
+                let seen = format!("a{agent} has all its writes, as n{} shows", node + 1);
+                self.fail("no named loss is false", seen);
+            }
+            None if list.nodes.is_empty() => {
+                self.tally.count("excused: an alarm for an empty list")
+            }
+            None => self.tally.count("excused: an alarm without the HOME and the listed copies"),
+        }
+    }
+
+    /// Judges a loss that the log names because a node has returned with a newer state.
+    fn judge_late_alarm(&mut self, agent: usize) {
+        let account = &self.accounts[agent];
+        let home = self.place_of(agent).and_then(|it| self.machines[it].disk[agent].home.as_ref());
+        let Some(home) = home.filter(|it| it.writes.contains(account.owed | account.lost)) else {
+            return;
+        };
+        let generation = self.agent(agent).writes().given_up.generation;
+        let present = StateNumber::start_of(home.generation, 0);
+        let skips =
+            |gap: Gap| gap.after.generation < generation && generation < gap.before.generation;
+        if home.went_back {
+            self.tally.count("excused: an alarm for a HOME that lost unacknowledged writes");
+        } else if home.numbering.gaps_until(present).any(skips) {
+            self.tally.count("open fault: an alarm for a generation that acknowledged nothing");
+        } else {
+            self.fail("no named loss is false", format!("a{agent} has never lost a write"));
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Imitates the rounds in which a keeper fetches a HOME.
+
+use fleet_types::{Gap, StateNumber};
+
+use super::{
+    Mistake, World,
+    disk::Kept,
+    machine::{Ask, Source},
+    node_id,
+};
+
+/// Reason why a reader gets no state.
+pub(super) enum Refusal {
+    Silent,
+    Missing,
+    /// The reader's copy has writes that the HOME lacks.
+    Behind,
+}
+
+impl World {
+    /// Returns the gaps of an agent's HOME on a node.
+    pub(super) fn gaps(&self, node: usize, agent: usize) -> Vec<Gap> {
+        let machine = &self.machines[node];
+        let home = machine.disk[agent].home.as_ref().filter(|_| !self.has(Mistake::TrustsOldDisks));
+        let Some((home, epoch)) = home.zip(machine.epoch) else { return Vec::new() };
+        home.numbering.gaps_until(StateNumber::start_of(home.generation, epoch.0)).collect()
+    }
+
+    /// Answers a reader's request for the newest state of an agent.
+    pub(super) fn serve(
+        &mut self,
+        reader: usize,
+        agent: usize,
+        Source { node, fetch, given_up }: Source,
+    ) -> Result<Kept, Refusal> {
+        self.end_leases(node);
+        let machine = &self.machines[node];
+        let keepers = machine.memory[agent].keepers.as_ref();
+        let is_named = fetch.is_for_start || keepers.is_some_and(|it| it.0.contains(&reader));
+        let is_heard = is_named && self.can_call(reader, node);
+        // A node that has no epoch since its boot can neither number a state nor tell its gaps.
+        let (daemon, epoch) =
+            machine.daemon.zip(machine.epoch).filter(|_| is_heard).ok_or(Refusal::Silent)?;
+        let [home, copy] = machine.disk[agent].standings();
+        if !fetch.is_met_by(home.max(copy), || machine.notes[agent].started) {
+            return Err(Refusal::Missing);
+        }
+        if let Some(copy) = machine.disk[agent].copy.filter(|_| copy > home) {
+            return Ok(Kept { served_by: 0, ..copy });
+        }
+        let held = self.machines[reader].disk[agent].copy;
+        let number =
+            held.map(|copy| copy.number).filter(|number| *number > given_up && !fetch.is_for_start);
+        if number.is_some_and(|it| self.gaps(node, agent).iter().any(|gap| gap.contains(it))) {
+            tell!(self, "n{} refuses the copy of a{agent} on n{}", node + 1, reader + 1);
+            return Err(Refusal::Behind);
+        }
+        let now_ms = self.now_ms;
+        let machine = &mut self.machines[node];
+        let is_final = machine.running[agent].is_none();
+        if is_final && fetch.is_for_start && home.is_none() {
+            // The agent has never had a HOME.
+            return Ok(Kept::empty(now_ms));
+        }
+        let home = machine.disk[agent].home.as_mut().ok_or(Refusal::Silent)?;
+        let generation = home.generation;
+        let base = held.filter(|it| it.served_by == daemon && it.number.generation == generation);
+        let number = match base.filter(|base| base.writes == home.writes) {
+            Some(unchanged) => unchanged.number,
+            None => home.numbering.next(StateNumber::start_of(generation, epoch.0)),
+        };
+        home.synced = home.writes;
+        let writes = home.writes;
+        if base.is_some() {
+            self.confirm(Ask { node, daemon, generation, request: 0 }, agent, reader);
+        }
+        Ok(Kept { number, writes, is_final, served_by: daemon, ..Kept::empty(now_ms) })
+    }
+
+    /// Delivers a node's call for a round.
+    pub(super) fn take_ask(&mut self, keeper: usize, agent: usize, ask: Ask) {
+        let is_heard = self.can_call(ask.node, keeper);
+        let memory = &mut self.machines[keeper].memory[agent];
+        let order = memory.keeps.map(|it| (it.node, it.fetch.generation));
+        if is_heard && order == Some((ask.node, ask.generation)) {
+            memory.ask = Some(ask);
+            self.begin_round(keeper, agent);
+        }
+    }
+
+    /// Begins a round, unless the keeper has no order or is in a round.
+    pub(super) fn begin_round(&mut self, keeper: usize, agent: usize) {
+        let memory = &mut self.machines[keeper].memory[agent];
+        let ask = if memory.is_in_round { return } else { memory.ask.take() };
+        let Some(source) = memory.keeps else { return };
+        let ask =
+            ask.filter(|it| (it.node, it.generation) == (source.node, source.fetch.generation));
+        memory.is_in_round = true;
+        self.on(keeper, 1..20, move |world| {
+            let state = world.serve(keeper, agent, source).ok();
+            let is_slow = world.now_ms < world.machines[keeper].slow_until_ms;
+            world.on(keeper, if is_slow { 500..14_000 } else { 2..60 }, move |world| {
+                let is_stored = state.is_some_and(|it| world.store(keeper, agent, source, it));
+                if let Some(ask) = ask.filter(|_| is_stored) {
+                    world.after(1..20, move |world| world.confirm(ask, agent, keeper));
+                }
+                let memory = &mut world.machines[keeper].memory[agent];
+                memory.is_in_round = false;
+                if memory.ask.is_some() {
+                    world.begin_round(keeper, agent);
+                }
+            });
+        });
+    }
+
+    /// Replaces a keeper's copy, unless its order has changed during the round.
+    fn store(&mut self, keeper: usize, agent: usize, source: Source, state: Kept) -> bool {
+        let machine = &mut self.machines[keeper];
+        let order = |it: Source| (it.node, it.fetch.generation);
+        let own = machine.disk[agent].home.as_ref();
+        if machine.memory[agent].keeps.map(order) != Some(order(source))
+            || own.is_some_and(|own| own.generation >= state.number.generation)
+        {
+            return false;
+        }
+        let calendar_ms = machine.calendar_ms(state.believed_ms);
+        let former = machine.disk[agent].copy.replace(Kept { calendar_ms, ..state });
+        if former.is_none_or(|former| former.number != state.number) {
+            let StateNumber { generation, epoch, round } = state.number;
+            let writes = state.writes;
+            tell!(self, "n{} keeps a{agent} {generation}.{epoch}.{round} {writes}", keeper + 1);
+        }
+        self.note_copy(keeper, agent);
+        true
+    }
+
+    fn confirm(&mut self, ask: Ask, agent: usize, keeper: usize) {
+        let machine = &mut self.machines[ask.node];
+        let is_same = machine.daemon == Some(ask.daemon);
+        let demand = machine.memory[agent].demand.as_mut();
+        let Some(demand) = demand.filter(|it| is_same && it.generation == ask.generation) else {
+            return;
+        };
+        demand.acknowledgements.confirm(node_id(keeper), ask.request, self.now_ms);
+        if ask.request > 0 {
+            demand.asked_until_ms[keeper] = 0;
+            self.look(ask.node);
+        }
+    }
+}
