@@ -139,22 +139,20 @@ impl LeaseService for Service {
             raft.read(|state| {
                 let node = state.nodes().get(&node)?;
                 let active = node.epoch == epoch && node.status == NodeStatus::Active;
-                active.then(|| node.hold.filter(|hold| !hold.ending))
+                active.then(|| (node.hold.filter(|hold| !hold.ending), node.is_revoked))
             })
         };
-        let Some(hold) = hold_now() else {
+        let Some((hold, is_revoked)) = hold_now() else {
             let message = format!("epoch {epoch} of node {node} is over; register again");
             return Err(status(Code::FailedPrecondition, "LEASE_REFUSED", message, &[]));
         };
         // A revoked node gets no refusal, because it could not register again before its fence.
-        let is_revoked =
-            raft.read(|state| state.nodes().get(&node).is_some_and(|it| it.is_revoked));
         if is_revoked || !self.leases.grant(node, epoch, receipt_ms, hold.is_some()) {
             return Err(not_leader());
         }
         // Read the hold again. It ends once the leader knows of no long lease, which may have
         // happened before this grant was recorded.
-        let hold = hold.filter(|_| hold_now() == Some(hold));
+        let hold = hold.filter(|_| hold_now().is_some_and(|(now, _)| now == hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
         self.leases.reports.note_renewal(node, &request);
         let has_lists: bool = raft.rules() >= RULES_OF_COPY_LISTS;

@@ -302,10 +302,10 @@ impl Session {
             is_undecided: keepers.is_none() && purges.is_empty() && fleet_purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
-            abandoned: self.leader.raft.read(|state| match state.rules() >= RULES_OF_COPY_LISTS {
-                true => copies.abandoned_on(state, self.node),
+            abandoned: match self.leader.raft.rules() >= RULES_OF_COPY_LISTS {
+                true => self.leader.raft.read(|state| copies.abandoned_on(state, self.node)),
                 false => Vec::new(),
-            }),
+            },
             with_losses: copies.with_losses(self.node),
             room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use fleet_core::{Agent, State, scheduler::homes::generation_min};
 use fleet_proto::{
-    convert::host::agent_key,
+    convert::host::{agent_key, state_number},
     host::{HomeSource, KeptCopy},
 };
 use fleet_types::{AgentId, NodeId};
@@ -30,7 +30,10 @@ impl Inner {
             (it.node_id, it.generation) == (from.0, agent.generation.0)
                 && state.nodes().get(&from).is_some_and(|node| node.address.api == it.address)
                 && it.generation_min == generation_min(agent, keeper)
-                && it.given_up == given_up(state, agent)
+                && match it.given_up {
+                    Some(number) => number == state_number(agent.writes().given_up),
+                    None => given_up(state, agent).is_none(),
+                }
                 && it.refuses_damage == (agent.writes().accepted != agent.generation)
         };
         let present = self.orders.get(&keeper).and_then(|orders| orders.get(&agent.id));
