@@ -6,8 +6,8 @@
 //!
 //! # Choice
 //! The log lists those copies. Only the agent's node changes the list, so the node always knows
-//! which keepers the log may name. Each acknowledgement is a numbered request, and a keeper confirms
-//! all requests that were made before its round began.
+//! which keepers the log may name. Each acknowledgement is a numbered request, and a keeper
+//! confirms all requests that were made before its round began.
 //!
 //! # Guarantees
 //! - An acknowledgement leaves only when each node that the log may list has confirmed it. No

@@ -1,8 +1,8 @@
 //! The operation "copy now and wait", on the node of an agent.
 //!
 //! [`Acknowledgements`] decides when an acknowledgement may leave. This file asks the keepers for
-//! rounds, and all acknowledgements during a round share the next round. `lists.rs` writes the lists
-//! of keepers to the log.
+//! rounds, and all acknowledgements during a round share the next round. `lists.rs` writes the
+//! lists of keepers to the log.
 //!
 //! [`Outcome::Copied`] means that a keeper's disk has all that the agent wrote before the call.
 

@@ -70,7 +70,7 @@ pub(super) struct Account {
     pub(super) served_ms: u64,
 }
 
-/// What the log has decided about one agent.
+/// The log's decisions about one agent.
 pub(super) struct Decided {
     generation: Generation,
     list: Option<(Generation, Epoch)>,

@@ -1,4 +1,4 @@
-//! What a machine has, sorted by the faults that it outlasts.
+//! A machine's data, sorted by the faults that it outlasts.
 
 use fleet_supervision::acknowledgements::Acknowledgements;
 use fleet_types::{Epoch, Fetch, StateNumber};

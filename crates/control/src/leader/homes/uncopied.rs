@@ -1,6 +1,6 @@
 //! Records which agents acknowledge without a copy, while their nodes cannot store lists.
 //!
-//! That is so for a node of an earlier release, and for all nodes while a voter runs such a release.
+//! That is so for a node of an earlier release, and for all nodes while a voter runs one.
 //! These nodes name the agents in their renewals.
 
 use std::{collections::BTreeSet, time::Duration};

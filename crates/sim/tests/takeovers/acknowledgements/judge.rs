@@ -13,8 +13,8 @@
 //! - A loss may be named in vain if no listed keeper is within reach, or if the agent is sticky.
 //! - So may the loss of a copy that is ahead of its HOME, if the agent went on before the report of
 //!   that copy, or if the HOME went back to an earlier generation.
-//! - A sticky agent that acknowledges alone after a boot may continue with the listed copy, although
-//!   another copy is newer. The log names that loss.
+//! - A sticky agent that acknowledges alone after a boot may continue with the listed copy,
+//!   although another copy is newer. The log names that loss.
 //! - An acknowledgement waits for the leader's verdict only for a time.
 
 use fleet_core::commands::SetCopyLists;

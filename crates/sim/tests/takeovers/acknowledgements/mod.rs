@@ -2,8 +2,8 @@
 //! nodes.
 //!
 //! The state machine, the scheduler, `Acknowledgements`, `Numbering` and `Start` are the real ones.
-//! `leader.rs` and `hosts.rs` imitate the code around them. `world.rs` has the state, `steps.rs` the
-//! events, and `judge.rs` the promises and their limits. The agent begins on node 0.
+//! `leader.rs` and `hosts.rs` imitate the code around them. `world.rs` has the state, `steps.rs`
+//! the events, and `judge.rs` the promises and their limits. The agent begins on node 0.
 //!
 //! All faults together would make too many states, so each search has those that work on each
 //! other. Outdated reports and planned moves are left to the search in `main.rs`.

@@ -65,7 +65,7 @@ impl Session {
             let (node, epoch, said) = (self.node, self.epoch, observation.clone());
             let has_not_arrived =
                 said.has_not_arrived && self.leader.raft.rules() >= RULES_OF_DESCENT;
-            // The HOME that the agent was to fetch may have gone back. Then the leader chooses again.
+            // If the HOME that the agent was to fetch has gone back, the leader chooses again.
             let must_choose = has_not_arrived
                 && self.leader.raft.read(|state| {
                     let homes = self.leader.copies.known(state, [&id].into_iter());
