@@ -7,6 +7,7 @@
 
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
 guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates,libmagic1
+guest_packages+=,poppler-utils
 
 # Both addresses belong to the bridge. The setting `network` takes the first address for the internet.
 public_address=192.0.2.254
