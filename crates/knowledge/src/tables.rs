@@ -1,146 +1,245 @@
-//! Makes a passage of each row of a table, in which each value follows its heading.
+//! Makes a passage of each row of a table, with its titles, its section and its headings.
 
-use std::io::Cursor;
+pub(crate) mod csv;
+mod formats;
+mod headings;
+mod ods;
+mod sheet;
+pub(crate) mod workbook;
+mod xls;
+mod xlsx;
 
-use anyhow::{Context, Result};
-use calamine::{Data, DataType, Reader, SheetVisible};
+use std::{
+    collections::{HashSet, VecDeque},
+    mem::take,
+};
 
-use crate::passages::{Document, one_line};
+use anyhow::Result;
 
-pub(crate) type Row = Vec<String>;
+use self::headings::{Verdict, has_digits, joined, judge, shape};
+use crate::passages::{Document, HEADING_LETTERS_MAX, one_line};
 
-/// The comma comes first and so loses a tie, because it is also a decimal sign.
-const SEPARATORS: [u8; 4] = *b",|;\t";
 /// Number of rows that tell the separator and the headings.
 const SAMPLE_ROWS: usize = 30;
+/// Most lines of a title or a letterhead.
+const TITLE_ROWS_MAX: usize = 6;
 
-fn width(row: &Row) -> usize {
-    row.iter().filter(|it| !it.is_empty()).count()
+#[derive(Clone)]
+pub(crate) struct Cell {
+    /// The first and the last column, which differ in a merged cell.
+    pub(crate) columns: (usize, usize),
+    pub(crate) text: String,
+    pub(crate) is_bold: bool,
 }
 
-fn is_price(cell: &str) -> bool {
-    cell.contains(['.', ','])
-        && cell.replacen(',', ".", 1).trim_matches(['€', '$', '£', ' ']).parse::<f64>().is_ok()
-}
-
-fn is_number(cell: &str) -> bool {
-    is_price(cell) || cell.parse::<f64>().is_ok()
-}
-
-/// Finds the headings below any titles. A row with a price shows that the table has none.
-fn heading_row(sample: &[Row]) -> Option<usize> {
-    let widest = sample.iter().map(width).max()?;
-    // Pairs such as "Monday, closed" need no headings, and a wrong guess would falsify them.
-    if widest == 2 && !sample.iter().flatten().any(|it| is_number(it)) {
-        return None;
+impl Cell {
+    pub(crate) fn new(column: usize, text: &str) -> Self {
+        Self { columns: (column, column), text: one_line(text), is_bold: false }
     }
-    let first = sample.iter().position(|row| width(row) > 1 && 2 * width(row) > widest);
-    first.filter(|at| !sample[*at].iter().any(|it| is_price(it)))
+
+    /// Returns in how many ways the cell stands out: by capitals, bold letters and its width.
+    fn emphasis(&self) -> u8 {
+        let is_upper =
+            self.text.contains(char::is_uppercase) && !self.text.contains(char::is_lowercase);
+        u8::from(is_upper) + u8::from(self.is_bold) + u8::from(self.columns.0 < self.columns.1)
+    }
 }
 
-/// Returns whether a row continues headings of which some span several columns.
-fn is_lower_heading(upper: &Row, lower: &Row) -> bool {
-    let fills_gap =
-        upper.iter().zip(lower).skip(1).any(|(above, it)| above.is_empty() && !it.is_empty());
-    fills_gap && !lower.iter().any(|it| is_number(it))
+#[derive(Clone, Default)]
+pub(crate) struct Row {
+    pub(crate) place: String,
+    /// The cells that have a text, in the order of their columns.
+    pub(crate) cells: Vec<Cell>,
+    pub(crate) follows_gap: bool,
 }
 
-fn joined(upper: &Row, lower: &Row) -> Row {
-    let mut group = "";
-    let mut headings = Row::new();
-    for (above, own) in upper.iter().zip(lower) {
-        if !above.is_empty() {
-            group = above;
+impl Row {
+    pub(crate) fn of(place: String, texts: impl IntoIterator<Item = String>) -> Self {
+        let cells = texts.into_iter().enumerate().map(|(column, it)| Cell::new(column, &it));
+        Self { place, cells: cells.filter(|it| !it.text.is_empty()).collect(), follows_gap: false }
+    }
+
+    /// Returns the cells that share a column with a cell of another row.
+    fn in_line_with(&self, other: &Cell) -> impl Iterator<Item = &Cell> {
+        let first = self.cells.partition_point(|it| it.columns.1 < other.columns.0);
+        self.cells[first..].iter().take_while(|it| it.columns.0 <= other.columns.1)
+    }
+
+    fn is_bold(&self) -> bool {
+        self.cells.iter().all(|it| it.is_bold)
+    }
+}
+
+/// What the rows above mean for the next row.
+#[derive(Default)]
+struct Table {
+    /// Titles that stand apart from the first table, and so hold for all tables.
+    general_titles: Vec<String>,
+    titles: Vec<String>,
+    /// The emphasis of the last title, until it is clear that this title is no first section.
+    title_emphasis: Option<u8>,
+    /// The open sections with their emphasis, outermost first.
+    sections: Vec<(u8, String)>,
+    /// Number of sections that no row with values has followed yet.
+    fresh_sections: usize,
+    headings: Row,
+    /// The shapes of the numbers below the headings, by column.
+    shapes: HashSet<(usize, String)>,
+    /// Most cells in a row since the headings or the beginning.
+    widest: usize,
+    follows_gap: bool,
+    /// The last name in the first column, which the rows below it may leave out.
+    lead: Option<String>,
+    /// True if a row has lacked that name with none above it, as beside a centred merged cell.
+    has_stray_leads: bool,
+}
+
+impl Table {
+    fn add(&self, document: &mut Document, row: &Row, headings: &Row) -> Result<()> {
+        let label = |cell: &Cell| {
+            let above = headings.in_line_with(cell).map(|it| format!("{:.80}", it.text));
+            match Vec::from_iter(above).join(", ") {
+                heading if heading.is_empty() => cell.text.clone(),
+                heading => format!("{heading}: {}", cell.text),
+            }
+        };
+        let sections = self.sections.iter().map(|it| &it.1);
+        let lacks_lead = headings.cells.first().is_some_and(|it| row.in_line_with(it).count() == 0);
+        let lead = self
+            .lead
+            .as_ref()
+            .filter(|_| lacks_lead && !self.has_stray_leads)
+            .map(|it| format!("below {it}"));
+        let titles = self.general_titles.iter().chain(&self.titles);
+        document.set_titles(titles.chain(sections).chain(&lead));
+        let cells = Vec::from_iter(row.cells.iter().map(label));
+        document.add_alone(&row.place, &format!("{:.100} | … ", cells[0]), &cells.join(" | "))
+    }
+
+    /// Adds a row with one cell, which is a title, a section, a note, or an item without values.
+    fn add_lone(&mut self, document: &mut Document, row: &Row, below: &[Row]) -> Result<()> {
+        let cell = &row.cells[0];
+        let emphasis = cell.emphasis();
+        let next = below.iter().take(TITLE_ROWS_MAX).find(|it| it.cells.len() > 1);
+        let is_at_top = self.widest == 0;
+        let is_in_front =
+            next.is_some_and(|it| is_at_top || cell.columns.0 <= it.cells[0].columns.0);
+        let stands_out = emphasis > 0 || self.follows_gap || cell.text.ends_with(':');
+        let has_peer = self.sections.iter().any(|it| it.0 == emphasis);
+        let is_section = is_in_front
+            && cell.text.contains(char::is_alphabetic)
+            && (is_at_top || cell.text.chars().count() <= HEADING_LETTERS_MAX)
+            && (is_at_top || stands_out || has_peer);
+        if !is_section {
+            // The row may begin a section all the same, so the earlier one cannot go on.
+            if is_in_front && self.fresh_sections == 0 {
+                self.sections.clear();
+            }
+            let none = Row::default();
+            let is_note = stands_out || is_in_front;
+            return self.add(document, row, if is_note { &none } else { &self.headings });
         }
-        headings.push(format!("{group} {own}").trim().into());
+        if is_at_top && row.follows_gap && self.headings.cells.is_empty() {
+            self.general_titles.extend(self.sections.drain(..).map(|it| it.1));
+            self.general_titles.truncate(TITLE_ROWS_MAX);
+            self.fresh_sections = 0;
+        }
+        if self.title_emphasis.take() == Some(emphasis) && !is_at_top {
+            self.titles.pop();
+        }
+        if self.fresh_sections == 0 || row.follows_gap {
+            self.sections.retain(|it| it.0 > emphasis);
+            self.fresh_sections = 0;
+        }
+        self.sections.push((emphasis, cell.text.clone()));
+        self.fresh_sections += 1;
+        self.lead = None;
+        self.add(document, row, &Row::default())
     }
-    headings
+
+    fn begin(&mut self, headings: Row) {
+        let title_emphasis =
+            self.sections.last().map(|it| it.0).filter(|_| self.fresh_sections > 0);
+        let sections = Vec::from_iter(self.sections.drain(..).map(|it| it.1));
+        let is_first = self.headings.cells.is_empty() && self.shapes.is_empty();
+        if self.fresh_sections > 0 && !is_first {
+            self.titles = sections[sections.len() - self.fresh_sections..].into();
+        } else if is_first {
+            self.titles.extend(sections);
+        }
+        *self = Self {
+            general_titles: take(&mut self.general_titles),
+            titles: take(&mut self.titles),
+            title_emphasis,
+            headings,
+            ..Self::default()
+        };
+    }
+
+    fn add_values(&mut self, document: &mut Document, row: &Row) -> Result<()> {
+        let numbers = row.cells.iter().filter(|it| has_digits(&it.text));
+        let shapes = Vec::from_iter(numbers.map(|it| (it.columns.0, shape(&it.text))));
+        // Values of another kind below a gap are another table, such as hours below prices.
+        let is_foreign = !shapes.is_empty() && !shapes.iter().any(|it| self.shapes.contains(it));
+        if self.follows_gap && self.widest > 0 && is_foreign {
+            self.headings = Row::default();
+            self.sections.drain(..self.sections.len() - self.fresh_sections);
+        }
+        if let Some(heading) = self.headings.cells.first() {
+            self.shapes.extend(shapes);
+            if let Some(first) = row.in_line_with(heading).next() {
+                self.lead = Some(first.text.clone());
+            } else if self.follows_gap || self.lead.is_none() {
+                self.has_stray_leads = true;
+                document.warn(
+                    "a table has rows without their first cell, so check what they belong to",
+                );
+            }
+        } else if row.cells.len() > 2 && self.widest > 2 {
+            document.warn("a table has no clear headings, so its values stand without them");
+        }
+        self.widest = self.widest.max(row.cells.len());
+        self.fresh_sections = 0;
+        self.follows_gap = false;
+        self.add(document, row, &self.headings)
+    }
 }
 
 pub(crate) fn add_rows(document: &mut Document, rows: impl IntoIterator<Item = Row>) -> Result<()> {
-    let mut rows = rows.into_iter().map(|row| Row::from_iter(row.iter().map(|it| one_line(it))));
-    let sample = Vec::from_iter(rows.by_ref().take(SAMPLE_ROWS));
-    let heading_at = heading_row(&sample);
-    let mut headings = Row::new();
-    for (index, row) in sample.into_iter().chain(rows).enumerate() {
-        let label = |(column, value): (usize, &String)| match headings.get(column) {
-            Some(heading) if !heading.is_empty() => format!("{heading:.80}: {value}"),
-            _ => value.clone(),
-        };
-        let cells = Row::from_iter(row.iter().enumerate().filter(|it| !it.1.is_empty()).map(label));
-        let Some(first) = cells.first() else { continue };
-        document.add_alone(
-            &format!("row {}", index + 1),
-            &format!("{first:.100} | … "),
-            &cells.join(" | "),
-        )?;
-        if Some(index) == heading_at {
-            headings = row;
-        } else if heading_at.is_some_and(|at| at + 1 == index) && is_lower_heading(&headings, &row)
-        {
-            headings = joined(&headings, &row);
+    let mut is_gap = false;
+    let mut rows = rows.into_iter().filter_map(|mut row| {
+        row.follows_gap |= std::mem::replace(&mut is_gap, row.cells.is_empty());
+        (!is_gap).then_some(row)
+    });
+    let caption = document.take_caption().map(|it| (Cell::new(0, &it).emphasis(), it));
+    let sections = Vec::from_iter(caption);
+    let mut table = Table { fresh_sections: sections.len(), sections, ..Table::default() };
+    let mut ahead = VecDeque::from_iter(rows.by_ref().take(SAMPLE_ROWS));
+    while let Some(row) = ahead.pop_front() {
+        ahead.extend(rows.by_ref().take(SAMPLE_ROWS - ahead.len()));
+        let below = &*ahead.make_contiguous();
+        table.follows_gap |= row.follows_gap;
+        let mut headings = row.clone();
+        let mut depth = 0;
+        while let Some(both) = below.get(depth).and_then(|it| joined(&headings, it, depth)) {
+            headings = both;
+            depth += 1;
+        }
+        match judge(&table, &headings, &below[depth..]) {
+            Verdict::Headings => {
+                table.begin(headings);
+                for row in [row].into_iter().chain(ahead.drain(..depth)) {
+                    table.add(document, &row, &Row::default())?;
+                }
+            }
+            _ if row.cells.len() == 1 => table.add_lone(document, &row, below)?,
+            Verdict::Values => table.add_values(document, &row)?,
+            Verdict::Doubt => {
+                table.headings = Row::default();
+                table.add_values(document, &row)?;
+            }
         }
     }
-    Ok(())
-}
-
-fn rows_of(text: &str, separator: u8) -> impl Iterator<Item = Row> {
-    let reader = csv::ReaderBuilder::new()
-        .has_headers(false)
-        .flexible(true)
-        .delimiter(separator)
-        .from_reader(text.as_bytes());
-    // A flexible reader finds no error in valid UTF-8.
-    reader.into_records().flatten().map(|it| it.iter().map(String::from).collect())
-}
-
-/// Returns how many of the first rows a separator divides into the same number of cells.
-fn fit(text: &str, separator: u8) -> usize {
-    let lengths = Vec::from_iter(rows_of(text, separator).take(SAMPLE_ROWS).map(|it| it.len()));
-    let alike = |length: &usize| lengths.iter().filter(|it| *it == length).count();
-    lengths.iter().filter(|it| **it > 1).map(alike).max().unwrap_or(0)
-}
-
-/// Returns whether a plain text is a spreadsheet's export with tabs.
-pub(crate) fn has_tabs(text: &str) -> bool {
-    !text.starts_with('\t')
-        && fit(text, b'\t') >= text.trim().lines().take(SAMPLE_ROWS).count().max(2)
-}
-
-pub(crate) fn add_csv(document: &mut Document, text: &str) -> Result<()> {
-    // Excel takes the separator from such a first line.
-    let text = text.strip_prefix("sep=").and_then(|it| it.split_once('\n')).map_or(text, |it| it.1);
-    let separator = SEPARATORS.into_iter().max_by_key(|it| fit(text, *it)).unwrap_or(b',');
-    add_rows(document, rows_of(text, separator))
-}
-
-fn cell_text(cell: &Data) -> String {
-    match cell {
-        // A sum such as 0.1 + 0.2 has digits that no spreadsheet shows.
-        Data::Float(number) => {
-            format!("{number:.9}").trim_end_matches('0').trim_end_matches('.').into()
-        }
-        Data::DateTime(days) => {
-            let form = if days.as_f64() < 1.0 { "%H:%M" } else { "%Y-%m-%d %H:%M" };
-            let text = cell.as_datetime().map(|it| it.format(form).to_string());
-            text.unwrap_or_default().trim_end_matches(" 00:00").into()
-        }
-        _ => cell.to_string(),
-    }
-}
-
-pub(crate) fn add_workbook(document: &mut Document, bytes: &[u8]) -> Result<()> {
-    const DAMAGED: &str = "is no spreadsheet, or has a password: save it again without one";
-    let mut workbook = calamine::open_workbook_auto_from_rs(Cursor::new(bytes)).context(DAMAGED)?;
-    let sheets = workbook.sheets_metadata().to_vec();
-    for sheet in sheets {
-        if sheet.visible != SheetVisible::Visible {
-            document.warning = "hidden sheets are left out".into();
-            continue;
-        }
-        document.set_topic(&sheet.name);
-        let range = workbook.worksheet_range(&sheet.name).context(DAMAGED)?;
-        add_rows(document, range.rows().map(|row| row.iter().map(cell_text).collect()))?;
-    }
+    document.set_titles([]);
     Ok(())
 }

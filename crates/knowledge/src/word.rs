@@ -1,116 +1,199 @@
 //! Reads the paragraphs, headings and tables of a DOCX file.
 
-use std::{
-    io::{BufReader, Cursor, Read},
-    mem::take,
-};
+use std::{collections::HashMap, io::Cursor, mem::take};
 
-use anyhow::{Context, Result, ensure};
-use quick_xml::{Reader, escape::unescape, events::Event};
+use anyhow::{Context, Result};
 use zip::ZipArchive;
 
 use crate::{
-    passages::{Document, TEXT_BYTES_MAX},
-    tables::{Row, add_rows},
+    documents::{
+        marks::{HIDDEN_TEXTS, Look, Runs, address_in},
+        xml::{Element, part, relations, walk},
+    },
+    passages::Document,
+    tables::{Cell, Row, add_rows},
 };
 
-const DAMAGED: &str = "is no DOCX, or has a password: save it again without one";
-/// Word wraps each text in about this many times as much markup.
-const MARKUP_PER_TEXT: u64 = 10;
+const NO_DOCX: &str = "is no DOCX, or has a password: save it again without one";
 /// A table of Word has no more columns.
 const COLUMNS_MAX: usize = 63;
-/// Parts of the names of heading styles in several languages.
+/// Limits the chain of a style's parents, which could be a circle.
+const PARENTS_MAX: usize = 10;
+/// Parts of the ids of heading styles in several languages.
 const HEADINGS: [&str; 5] = ["Heading", "Tit", "berschrift", "tulo", "Kop"];
+/// Word gives this level of the outline to ordinary text.
+const BODY_LEVEL: usize = 9;
 
 #[derive(Default)]
-struct Position {
-    text: String,
-    is_in_text: bool,
-    is_heading: bool,
-    /// Number of open tables. An inner table counts as text of its cell.
-    depth: usize,
-    /// Number of further columns that the open cell covers.
-    covered: usize,
-    row: Row,
+struct Reader {
+    styles: HashMap<String, Element>,
+    links: HashMap<String, Element>,
+    /// The instructions of the open fields, one of which may be a link.
+    fields: Vec<String>,
     rows: Vec<Row>,
 }
 
-impl Position {
-    fn enter(&mut self, name: &str, value: &str) {
-        match name {
-            "t" => self.is_in_text = true,
-            "tab" | "br" | "cr" => self.text.push(' '),
-            "noBreakHyphen" => self.text.push('-'),
-            "p" => self.is_heading = false,
-            "pStyle" => self.is_heading = HEADINGS.iter().any(|it| value.contains(it)),
-            "gridSpan" if self.depth == 1 => {
-                self.covered = value.parse().unwrap_or(1).clamp(1, COLUMNS_MAX) - 1
+/// Returns the elements of a name, also those inside content controls.
+fn descendants<'a>(parent: &'a Element, name: &str) -> Vec<&'a Element> {
+    let find = |it: &'a Element| if it.name == name { vec![it] } else { descendants(it, name) };
+    parent.children.iter().flat_map(find).collect()
+}
+
+impl Reader {
+    fn chain(&self, style: Option<&str>) -> impl Iterator<Item = &Element> {
+        let parent = |it: &&Element| self.styles.get(it.setting("basedOn")?);
+        std::iter::successors(style.and_then(|it| self.styles.get(it)), parent).take(PARENTS_MAX)
+    }
+
+    fn look(&self, run: &Element, paragraph_style: Option<&str>) -> Look {
+        let styles = self.chain(run.child("rPr").and_then(|it| it.setting("rStyle")));
+        let owners = [run].into_iter().chain(styles).chain(self.chain(paragraph_style));
+        let all = Vec::from_iter(owners.filter_map(|it| it.child("rPr")));
+        let is_on = |name| all.iter().find_map(|it| it.switch(name)) == Some(true);
+        let height = all.iter().find_map(|it| it.setting("position")?.parse::<i32>().ok());
+        Look {
+            is_struck: is_on("strike") || is_on("dstrike"),
+            is_raised: all.iter().find_map(|it| it.setting("vertAlign")) == Some("superscript")
+                || height.is_some_and(|half_points| half_points > 4),
+            is_bold: is_on("b"),
+            is_hidden: is_on("vanish"),
+        }
+    }
+
+    fn level(&self, paragraph: &Element) -> Option<usize> {
+        let style = paragraph.child("pPr")?.setting("pStyle");
+        let mut owners = [paragraph].into_iter().chain(self.chain(style));
+        if let Some(level) =
+            owners.find_map(|it| it.child("pPr")?.setting("outlineLvl")?.parse::<usize>().ok())
+        {
+            return (level < BODY_LEVEL).then(|| level + 1);
+        }
+        let style = style.filter(|id| HEADINGS.iter().any(|it| id.contains(it)))?;
+        Some(style.trim_start_matches(|it: char| !it.is_ascii_digit()).parse().unwrap_or(0))
+    }
+
+    fn push_text<'a>(
+        &mut self,
+        runs: &mut Runs,
+        element: &'a Element,
+        mut style: Option<&'a str>,
+        mut look: Look,
+    ) {
+        match element.name.as_str() {
+            "p" => style = element.child("pPr").and_then(|it| it.setting("pStyle")),
+            "r" => {
+                let own = self.look(element, style);
+                look = Look { is_hidden: look.is_hidden || own.is_hidden, ..own };
             }
-            "tbl" => self.depth += 1,
+            "t" => return runs.push(look, &element.own_text()),
+            "tab" | "br" | "cr" => runs.push(look, " "),
+            "noBreakHyphen" => runs.push(look, "-"),
+            "footnoteReference" => runs.push(Look { is_raised: true, ..look }, "*"),
+            "fldChar" if element.get("fldCharType") == Some("begin") => {
+                self.fields.push(String::new())
+            }
+            "fldChar" if element.get("fldCharType") == Some("end") => {
+                let field = self.fields.pop().unwrap_or_default();
+                runs.push_address(address_in(&field).unwrap_or_default());
+            }
+            "instrText" if let Some(field) = self.fields.last_mut() => {
+                *field += &element.own_text()
+            }
+            // These hold settings, text that has moved or gone, and a second copy of a text box.
+            "pPr" | "rPr" | "del" | "moveFrom" | "Fallback" => return,
+            _ => {}
+        }
+        for child in &element.children {
+            self.push_text(runs, child, style, look);
+        }
+        match element.name.as_str() {
+            "p" => runs.push(look, " "),
+            "fldSimple" => {
+                runs.push_address(element.get("instr").and_then(address_in).unwrap_or_default())
+            }
+            "hyperlink"
+                if let Some(to) =
+                    element.get("id").and_then(|id| self.links.get(id)?.get("Target")) =>
+            {
+                let anchor = element.get("anchor").map(|it| format!("#{it}")).unwrap_or_default();
+                runs.push_address(&format!("{to}{anchor}"));
+            }
             _ => {}
         }
     }
 
-    fn leave(&mut self, name: &str, document: &mut Document) -> Result<()> {
-        match (name, self.depth) {
-            ("t", _) => self.is_in_text = false,
-            ("p", 0) if self.is_heading => document.add_heading(&take(&mut self.text))?,
-            ("p", 0) => document.add_line("", &take(&mut self.text))?,
-            ("p", _) => self.text.push(' '),
-            ("tc", 1) => {
-                self.row.push(take(&mut self.text));
-                self.row.extend(vec![String::new(); take(&mut self.covered)]);
+    /// Returns the text of a paragraph or a cell. An inner table counts as text of its cell.
+    fn runs(&mut self, element: &Element, document: &mut Document) -> Runs {
+        let mut runs = Runs::default();
+        self.push_text(&mut runs, element, None, Look::default());
+        document.tally(HIDDEN_TEXTS, usize::from(runs.has_hidden()));
+        runs
+    }
+
+    fn read_row(&mut self, element: &Element, document: &mut Document) {
+        let settings = element.child("trPr");
+        let width = |it: Option<&Element>, name| {
+            Some(it?.setting(name)?.parse::<usize>().ok()?.min(COLUMNS_MAX))
+        };
+        let is_on = |name| settings.and_then(|it| it.switch(name)) == Some(true);
+        if is_on("hidden") {
+            return document.tally("hidden rows that are left out", 1);
+        }
+        let mut row = Row { place: format!("row {}", self.rows.len() + 1), ..Row::default() };
+        let mut next = width(settings, "gridBefore").unwrap_or(0);
+        let mut is_hidden = false;
+        for cell in descendants(element, "tc") {
+            let runs = self.runs(cell, document);
+            is_hidden |= runs.has_hidden();
+            let mut own = Cell::new(next, &runs.marked());
+            next += width(cell.child("tcPr"), "gridSpan").unwrap_or(1).max(1);
+            own.columns.1 = next - 1;
+            own.is_bold = runs.is_bold() || is_on("tblHeader");
+            let merge = cell.child("tcPr").and_then(|it| it.child("vMerge"));
+            if merge.is_some_and(|it| it.get("val") != Some("restart")) {
+                let mut above = self.rows.last().into_iter().flat_map(|it| &it.cells);
+                row.cells.extend(above.find(|it| it.columns.0 == own.columns.0).cloned());
+            } else if !own.text.is_empty() {
+                row.cells.push(own);
             }
-            ("tr", 1) => self.rows.push(take(&mut self.row)),
-            ("tbl", 1) => {
-                self.depth = 0;
-                add_rows(document, take(&mut self.rows))?;
+        }
+        // A row of hidden text leaves no gap.
+        if !(is_hidden && row.cells.is_empty()) {
+            self.rows.push(row);
+        }
+    }
+
+    fn read(&mut self, element: Element, document: &mut Document) -> Result<()> {
+        match element.name.as_str() {
+            "style" => {
+                self.styles.extend(element.get("styleId").map(String::from).map(|it| (it, element)))
             }
-            ("tbl", 2..) => self.depth -= 1,
+            "p" => {
+                let text = self.runs(&element, document).marked();
+                match self.level(&element).filter(|_| !text.trim().is_empty()) {
+                    Some(level) => document.add_heading("", level, &text)?,
+                    None => document.add_line("", &text)?,
+                }
+            }
+            "tr" => self.read_row(&element, document),
+            "/tbl" => add_rows(document, take(&mut self.rows))?,
             _ => {}
         }
         Ok(())
     }
 }
 
-fn add_part(document: &mut Document, part: impl Read) -> Result<()> {
-    let mut reader = Reader::from_reader(BufReader::new(part));
-    reader.config_mut().expand_empty_elements = true;
-    let mut position = Position::default();
-    let mut buffer = Vec::new();
-    loop {
-        match reader.read_event_into(&mut buffer).context(DAMAGED)? {
-            Event::Start(tag) => {
-                let value = tag.attributes().flatten().next().map(|it| it.value);
-                position.enter(tag.local_name().as_ref(), &value.unwrap_or_default());
-            }
-            Event::End(tag) => position.leave(tag.local_name().as_ref(), document)?,
-            Event::Text(text) if position.is_in_text => position.text += &text,
-            Event::GeneralRef(name) if position.is_in_text => {
-                position.text += &unescape(&format!("&{};", &*name)).context(DAMAGED)?;
-            }
-            Event::Eof => return Ok(()),
-            _ => {}
-        }
-        buffer.clear();
-    }
-}
-
 pub(crate) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
-    let mut archive = ZipArchive::new(Cursor::new(bytes)).context(DAMAGED)?;
-    for index in 0..archive.len() {
-        let part = archive.by_index(index).context(DAMAGED)?;
-        // The address and the opening hours often stand in a footer.
-        let is_text = ["word/document", "word/header", "word/foot"]
-            .iter()
-            .any(|it| part.name_raw().starts_with(it.as_bytes()));
-        if is_text {
-            ensure!(
-                part.size() / MARKUP_PER_TEXT <= TEXT_BYTES_MAX as u64,
-                "has too much text: divide it"
-            );
-            document.add_heading("")?;
-            add_part(document, part)?;
+    let mut archive = ZipArchive::new(Cursor::new(bytes)).context(NO_DOCX)?;
+    let names = Vec::from_iter(archive.file_names().flatten().map(String::from));
+    let mut reader = Reader::default();
+    // The address and the opening hours often stand in a footer.
+    for kind in ["word/styles.xml", "word/document", "word/header", "word/foot", "word/endnotes"] {
+        for name in names.iter().filter(|it| it.starts_with(kind)) {
+            reader.links = relations(&mut archive, name)?;
+            document.add_heading("", 0, "")?;
+            let source = part(&mut archive, name).context(NO_DOCX)?;
+            walk(source, &["style", "p", "tr"], |it| reader.read(it, document))?;
         }
     }
     Ok(())

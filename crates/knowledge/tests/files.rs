@@ -101,7 +101,7 @@ fn a_refused_file_leaves_the_earlier_one() {
     ] {
         let reply = home.put(file, &bytes);
         assert!(reply["message"].as_str().unwrap_or_default().contains(cause), "{cause}: {reply}");
-        assert!(home.best("cake").contains("Café & cake 4.5"));
+        assert!(home.best("cake").contains("Café & cake | Price: 4.5"));
     }
 }
 

@@ -1,0 +1,174 @@
+//! Reads ODS, which stores beside each value the text that its cell shows.
+
+use std::{collections::HashMap, mem::take};
+
+use anyhow::{Context, Result};
+
+use super::{
+    sheet::{Position, Sheet},
+    workbook::{HIDDEN_SHEETS, NO_WORKBOOK},
+};
+use crate::{
+    documents::{
+        marks::{Look, Runs, address_in},
+        xml::{Archive, Element, part, walk},
+    },
+    passages::Document,
+};
+
+pub(super) const CONTENT: &str = "content.xml";
+/// Limits the chain of a style's parents, which could be a circle.
+const PARENTS_MAX: usize = 10;
+const COLUMNS_MAX: u32 = 16_384;
+
+#[derive(Default)]
+struct Reader {
+    styles: HashMap<String, Element>,
+    /// The style of the cells that name none, from each of these columns on.
+    column_styles: Vec<(u32, Option<String>)>,
+    /// The name of the sheet, unless it is hidden.
+    name: Option<String>,
+    sheet: Sheet,
+    next: Position,
+}
+
+fn count(element: &Element, attribute: &str) -> u32 {
+    element.number(attribute).unwrap_or(1).max(1)
+}
+
+fn is_hidden(element: &Element) -> bool {
+    element.get("visibility").is_some_and(|it| it != "visible")
+}
+
+impl Reader {
+    fn property(&self, style: Option<&str>, attribute: &str) -> Option<&str> {
+        let parent = |it: &&Element| self.styles.get(it.get("parent-style-name")?);
+        let chain = std::iter::successors(self.styles.get(style?), parent).take(PARENTS_MAX);
+        chain.flat_map(|it| &it.children).find_map(|it| it.get(attribute))
+    }
+
+    fn look(&self, style: Option<&str>, outer: Look) -> Look {
+        let test = |attribute, is_on: fn(&str) -> bool| self.property(style, attribute).map(is_on);
+        let is_raised = |it: &str| !it.starts_with(['-', '0']) && !it.starts_with("sub");
+        let line = ["text-line-through-style", "text-line-through-type"];
+        let line = line.into_iter().find_map(|name| test(name, |it| it != "none"));
+        Look {
+            is_struck: line.unwrap_or(outer.is_struck),
+            is_raised: test("text-position", is_raised).unwrap_or(outer.is_raised),
+            is_bold: test("font-weight", |it| it == "bold").unwrap_or(outer.is_bold),
+            is_hidden: test("display", |it| it == "none").unwrap_or(outer.is_hidden),
+        }
+    }
+
+    fn push_text(&self, runs: &mut Runs, element: &Element, outer: Look) {
+        let look = self.look(element.get("style-name"), outer);
+        for child in &element.children {
+            match child.name.as_str() {
+                "" => runs.push(look, &child.text),
+                "s" | "tab" | "line-break" => runs.push(look, " "),
+                "annotation" => {}
+                _ => self.push_text(runs, child, look),
+            }
+        }
+        runs.push_address(element.get("href").unwrap_or_default());
+    }
+
+    fn shown(&self, cell: &Element, column: u32, document: &mut Document) -> Runs {
+        let before = self.column_styles.partition_point(|it| it.0 <= column);
+        let of_column = self.column_styles[..before].last().and_then(|it| it.1.as_deref());
+        let style = cell.get("style-name").or(of_column);
+        let mut look = self.look(style, Look::default());
+        look.is_hidden |= self.property(style, "cell-protect") == Some("hidden-and-protected");
+        let mut runs = Runs::default();
+        for paragraph in cell.all("p") {
+            runs.push(look, " ");
+            self.push_text(&mut runs, paragraph, look);
+        }
+        let names = ["value", "date-value", "time-value", "boolean-value", "string-value"];
+        let value = names.iter().find_map(|it| cell.get(it));
+        if let Some(value) = value.filter(|_| runs.marked().trim().is_empty()) {
+            // A format can hide a value. Without a format, a program has only left the text out.
+            let has_format =
+                style.and_then(|it| self.styles.get(it)?.get("data-style-name")).is_some();
+            if cell.child("p").is_none() {
+                document.tally(
+                    "numbers that lack their format, so check them",
+                    usize::from(has_format),
+                );
+                runs.push(look, value);
+            } else if value != "0" {
+                runs.push(Look { is_hidden: true, ..look }, value);
+            }
+        }
+        runs.push_address(cell.get("formula").and_then(address_in).unwrap_or_default());
+        runs
+    }
+
+    fn read_row(&mut self, row: &Element, document: &mut Document) -> Result<()> {
+        let first = self.next.0;
+        self.next.0 = first.saturating_add(count(row, "number-rows-repeated"));
+        if is_hidden(row) {
+            self.sheet.hidden_rows.0.insert(first, self.next.0 - 1);
+        }
+        let mut end = 0_u32;
+        for cell in row.children.iter().filter(|it| it.name.ends_with("table-cell")) {
+            let start = end;
+            end = start.saturating_add(count(cell, "number-columns-repeated")).min(COLUMNS_MAX);
+            let below = count(cell, "number-rows-spanned") - 1;
+            let beside = count(cell, "number-columns-spanned").min(COLUMNS_MAX) - 1;
+            if below > 0 || beside > 0 {
+                self.sheet
+                    .merges
+                    .push(((first, start), (first.saturating_add(below), start + beside)));
+            }
+            let runs = self.shown(cell, start, document);
+            // Empty cells are repeated up to the end of the sheet.
+            if runs.marked().trim().is_empty() {
+                self.sheet.push((first, start), &runs)?;
+                continue;
+            }
+            for column in start..end {
+                (first..self.next.0).try_for_each(|row| self.sheet.push((row, column), &runs))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, element: Element, document: &mut Document) -> Result<()> {
+        match element.name.as_str() {
+            "style" => {
+                self.styles.extend(element.get("name").map(String::from).map(|it| (it, element)))
+            }
+            "table" if self.property(element.get("style-name"), "display") == Some("false") => {
+                document.warn(HIDDEN_SHEETS);
+            }
+            "table" => self.name = Some(element.get("name").unwrap_or_default().into()),
+            "table-column" if self.name.is_some() => {
+                let first = self.next.1;
+                self.next.1 = first.saturating_add(count(&element, "number-columns-repeated"));
+                if is_hidden(&element) {
+                    self.sheet.hidden_columns.0.insert(first, self.next.1 - 1);
+                }
+                self.column_styles
+                    .push((first, element.get("default-cell-style-name").map(String::from)));
+            }
+            "table-row" if self.name.is_some() => self.read_row(&element, document)?,
+            "/table" if let Some(name) = self.name.take() => {
+                take(&mut self.sheet).add_to(document, &name)?;
+                *self = Self { styles: take(&mut self.styles), ..Self::default() };
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>) -> Result<()> {
+    let mut reader = Reader::default();
+    if let Some(source) = part(archive, "styles.xml") {
+        walk(source, &["style", "master-styles"], |it| reader.read(it, document))
+            .context(NO_WORKBOOK)?;
+    }
+    let whole = ["style", "table-row", "shapes", "tracked-changes", "dde-links"];
+    walk(part(archive, CONTENT).context(NO_WORKBOOK)?, &whole, |it| reader.read(it, document))
+}

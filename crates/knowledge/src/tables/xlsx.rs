@@ -1,0 +1,222 @@
+//! Reads XLSX cell by cell, with the styles, links and hidden parts that calamine does not tell.
+
+use std::collections::HashMap;
+
+use anyhow::{Context, Result, ensure};
+
+use super::{
+    formats::{RichText, Styles},
+    sheet::{Position, Sheet},
+    workbook::HIDDEN_SHEETS,
+};
+use crate::{
+    documents::{
+        marks::{Look, Runs, address_in},
+        xml::{Archive, DAMAGED, Element, part, relations, walk},
+    },
+    passages::{Document, TEXT_BYTES_MAX},
+};
+
+#[derive(Default)]
+struct Workbook {
+    styles: Styles,
+    texts: Vec<RichText>,
+}
+
+/// Parses a name such as `B7`, whose column has at most three letters.
+fn position(name: &str) -> Option<Position> {
+    let (letters, row) =
+        name.split_at(name.find(|it: char| it.is_ascii_digit()).filter(|at| *at <= 3)?);
+    let column = letters.chars().try_fold(0, |sum, it| Some(26 * sum + it.to_digit(36)? - 9))?;
+    Some((row.parse::<u32>().ok()?.checked_sub(1)?, column.checked_sub(1)?))
+}
+
+fn area(element: &Element) -> Option<(Position, Position)> {
+    let name = element.get("ref")?;
+    let (first, last) = name.split_once(':').unwrap_or((name, name));
+    position(first).zip(position(last))
+}
+
+fn look(font: &Element) -> Look {
+    Look {
+        is_struck: font.switch("strike") == Some(true),
+        is_raised: font.setting("vertAlign") == Some("superscript"),
+        is_bold: font.switch("b") == Some(true),
+        is_hidden: false,
+    }
+}
+
+/// Decodes the letters that Excel writes like `_x000D_`.
+fn decoded(text: &Element) -> String {
+    let text = text.own_text();
+    let mut pieces = text.split("_x");
+    let mut all = String::from(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let code = piece.split_once('_').filter(|it| it.0.len() == 4);
+        match code.and_then(|it| char::from_u32(u32::from_str_radix(it.0, 16).ok()?)) {
+            Some(letter) => all.extend([letter].into_iter().chain(piece[5..].chars())),
+            None => all.extend(["_x", piece]),
+        }
+    }
+    all
+}
+
+fn rich_text(element: &Element) -> RichText {
+    let runs = [element].into_iter().chain(element.all("r"));
+    let mut text = Vec::from_iter(
+        runs.filter_map(|it| Some((it.child("rPr").map(look), decoded(it.child("t")?)))),
+    );
+    text.shrink_to_fit();
+    text
+}
+
+impl Workbook {
+    fn read_style(&mut self, element: &Element) {
+        match element.name.as_str() {
+            "numFmts" => self.styles.codes.extend(
+                element
+                    .all("numFmt")
+                    .filter_map(|it| Some((it.number("numFmtId")?, it.get("formatCode")?.into()))),
+            ),
+            "fonts" => self.styles.fonts.extend(element.all("font").map(look)),
+            "cellXfs" => {
+                self.styles.cells.extend(element.all("xf").map(|it| {
+                    (it.number("fontId").unwrap_or(0), it.number("numFmtId").unwrap_or(0))
+                }))
+            }
+            _ => {}
+        }
+    }
+
+    fn shown(&mut self, cell: &Element, document: &mut Document) -> Result<Runs> {
+        let style = cell.number("s").unwrap_or(0);
+        if let Some(text) = cell.child("is") {
+            return Ok(self.styles.text(style, &rich_text(text)));
+        }
+        let value = cell.child("v").map(decoded).unwrap_or_default();
+        let text = match (cell.get("t").unwrap_or("n"), value.trim()) {
+            (kind, "") => {
+                let is_unknown = kind != "str" && cell.child("f").is_some();
+                document.tally("formulas without a stored value", usize::from(is_unknown));
+                return Ok(Runs::default());
+            }
+            ("s", index) => {
+                let text = index.parse().ok().and_then(|at: usize| self.texts.get(at));
+                return Ok(self.styles.text(style, text.context(DAMAGED)?));
+            }
+            ("n", digits) if let Ok(number) = digits.parse() => {
+                return Ok(self.styles.number(style, number, document));
+            }
+            ("b", "0") => "FALSE",
+            ("b", _) => "TRUE",
+            ("d", date) => date.trim_end_matches("T00:00:00"),
+            (_, text) => text,
+        };
+        Ok(self.styles.text(style, &[(None, text.into())]))
+    }
+
+    fn sheet(
+        &mut self,
+        archive: &mut Archive<'_>,
+        name: &str,
+        document: &mut Document,
+    ) -> Result<Sheet> {
+        let links = relations(archive, name)?;
+        let mut sheet = Sheet::default();
+        let mut next: Position = (0, 0);
+        walk(part(archive, name).context(DAMAGED)?, &["c"], |it| {
+            let is_hidden = |size| it.is_set("hidden") || it.number(size) == Some(0.0);
+            let index = |name| it.number::<u32>(name)?.checked_sub(1);
+            match it.name.as_str() {
+                "col" if is_hidden("width") => {
+                    sheet.hidden_columns.0.extend(index("min").zip(index("max")))
+                }
+                "row" => {
+                    next = (index("r").unwrap_or(next.0), 0);
+                    sheet.hidden_rows.0.extend(is_hidden("ht").then_some((next.0, next.0)));
+                }
+                "/row" => next.0 = next.0.saturating_add(1),
+                "c" => {
+                    let at = it.get("r").and_then(position).unwrap_or(next);
+                    next = (at.0, at.1 + 1);
+                    let mut runs = self.shown(&it, document)?;
+                    let formula = it.child("f").map(Element::own_text).unwrap_or_default();
+                    runs.push_address(address_in(&formula).unwrap_or_default());
+                    sheet.push(at, &runs)?;
+                }
+                "mergeCell" => sheet.merges.extend(area(&it)),
+                "hyperlink" => {
+                    let target = it.get("id").and_then(|id| links.get(id)?.get("Target"));
+                    let anchor = it.get("location").map(|it| format!("#{it}")).unwrap_or_default();
+                    let address = target.map(|it| format!("{it:.1000}{anchor}"));
+                    sheet.links.extend(area(&it).map(|it| it.0).zip(address));
+                }
+                _ => {}
+            }
+            Ok(())
+        })?;
+        Ok(sheet)
+    }
+}
+
+/// Returns the name of the part that a relation of the part `source` points at.
+fn target(source: &str, relation: &Element) -> Option<String> {
+    let folder = &source[..source.rfind('/').map_or(0, |at| at + 1)];
+    let target = relation.get("Target")?;
+    let is_absolute = target.starts_with('/') || target.starts_with(folder);
+    Some(format!("{}{}", if is_absolute { "" } else { folder }, target.trim_start_matches('/')))
+}
+
+fn target_of_type(source: &str, all: &HashMap<String, Element>, kind: &str) -> Option<String> {
+    target(source, all.values().find(|it| it.get("Type").is_some_and(|it| it.ends_with(kind)))?)
+}
+
+/// Returns the name of the part that lists the sheets, if the archive is an XLSX.
+pub(super) fn main_part(archive: &mut Archive<'_>) -> Result<Option<String>> {
+    let name = target_of_type("", &relations(archive, "")?, "/officeDocument");
+    let name = name.unwrap_or("xl/workbook.xml".into());
+    let is_workbook = name.ends_with(".xml") && !name.starts_with("word/");
+    Ok((is_workbook && part(archive, &name).is_some()).then_some(name))
+}
+
+pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>, main: &str) -> Result<()> {
+    let parts = relations(archive, main)?;
+    let name_of = |kind| target_of_type(main, &parts, kind).unwrap_or(format!("xl{kind}.xml"));
+    let mut workbook = Workbook::default();
+    if let Some(source) = part(archive, &name_of("/styles")) {
+        walk(source, &["numFmts", "fonts", "cellXfs"], |it| {
+            workbook.read_style(&it);
+            Ok(())
+        })?;
+    }
+    if let Some(source) = part(archive, &name_of("/sharedStrings")) {
+        let mut bytes = 0;
+        walk(source, &["si"], |it| {
+            if it.name == "si" {
+                let text = rich_text(&it);
+                bytes += size_of::<RichText>() + text.iter().map(|it| it.1.len()).sum::<usize>();
+                workbook.texts.push(text);
+            }
+            ensure!(bytes <= 2 * TEXT_BYTES_MAX, "has too much text: divide it");
+            Ok(())
+        })?;
+    }
+    let mut sheets = Vec::new();
+    walk(part(archive, main).context(DAMAGED)?, &["sheets"], |it| {
+        workbook.styles.is_of_excel |= it.get("appName") == Some("xl");
+        if it.is_set("date1904") {
+            workbook.styles.count_from_1904();
+        }
+        sheets.extend(it.children.into_iter().filter(|it| it.name == "sheet"));
+        Ok(())
+    })?;
+    for sheet in sheets {
+        if sheet.get("state").is_some_and(|it| it != "visible") {
+            document.warn(HIDDEN_SHEETS);
+        } else if let Some(name) = sheet.get("id").and_then(|id| target(main, parts.get(id)?)) {
+            let title = sheet.get("name").unwrap_or_default();
+            workbook.sheet(archive, &name, document)?.add_to(document, title)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,138 @@
+//! PDFs whose words stand at known positions.
+
+use pdf_extract::{Document, Object, Stream, dictionary};
+
+use crate::{read, try_read};
+
+/// Returns a PDF with a page for each content. The font shows `{|}` as the three glyphs of سلام.
+fn pdf(contents: &[String]) -> Vec<u8> {
+    let mut pdf = Document::with_version("1.4");
+    let pages = pdf.new_object_id();
+    let letters = "begincmap 1 begincodespacerange <00> <FF> endcodespacerange 3 beginbfchar
+        <7B> <0633> <7C> <06440627> <7D> <0645> endbfchar endcmap";
+    let letters = pdf.add_object(Stream::new(dictionary! {}, letters.into()));
+    let font = dictionary! {
+        "Type" => "Font", "Subtype" => "Type1", "BaseFont" => "Courier", "ToUnicode" => letters,
+        "FirstChar" => 32, "LastChar" => 126, "Widths" => vec![Object::from(600); 95],
+        "Encoding" => "WinAnsiEncoding",
+    };
+    let numbers = |all: [i32; 4]| Vec::from(all.map(Object::from));
+    let link = pdf.add_object(dictionary! {
+        "Subtype" => "Link", "Rect" => numbers([50, 95, 80, 110]),
+        "A" => dictionary! { "S" => "URI", "URI" => Object::string_literal("https://pie.example") },
+    });
+    let kids = Vec::from_iter(contents.iter().map(|content| {
+        let content = pdf.add_object(Stream::new(dictionary! {}, content.clone().into()));
+        Object::from(pdf.add_object(dictionary! {
+            "Type" => "Page", "Parent" => pages, "Contents" => content,
+            "MediaBox" => numbers([0, 0, 600, 800]), "Annots" => vec![link.into()],
+            "Resources" => dictionary! { "Font" => dictionary! { "F" => font.clone() } },
+        }))
+    }));
+    let count = i64::try_from(kids.len()).unwrap();
+    pdf.set_object(pages, dictionary! { "Type" => "Pages", "Kids" => kids, "Count" => count });
+    let root = pdf.add_object(dictionary! { "Type" => "Catalog", "Pages" => pages });
+    pdf.trailer.set("Root", root);
+    let mut bytes = Vec::new();
+    pdf.save_to(&mut bytes).unwrap();
+    bytes
+}
+
+/// Each letter is 0.6 times as wide as `size`.
+fn text(left: usize, bottom: usize, size: usize, words: &str) -> String {
+    format!("BT /F {size} Tf {left} {bottom} Td ({words}) Tj ET\n")
+}
+
+/// Sets rows whose cells are divided by commas.
+fn grid(column_width: usize, rows: &[&str]) -> String {
+    let mut content = String::new();
+    for (row, cells) in rows.iter().enumerate() {
+        for (column, cell) in cells.split(',').enumerate() {
+            content += &text(50 + column * column_width, 700 - 14 * row, 10, cell);
+        }
+    }
+    content
+}
+
+#[test]
+fn a_value_has_the_heading_above_its_position_also_on_the_next_page() {
+    let footer = |page| text(50, 30, 10, &format!("Al's Pies, Harbour Street, page {page}"));
+    let first = text(50, 740, 18, "Pies") + &grid(100, &["Pie,Slice,Whole", "Plum,2.50,18.00"]);
+    let second = grid(100, &["Fig,,21.00", "Nut,3.00"]);
+    let reading = read("a.pdf", pdf(&[first + &footer(1), second + &footer(2)]));
+    assert_eq!(reading.with("Fig"), "[page 2, Pies] Pie: Fig | Whole: 21.00");
+    assert_eq!(reading.with("Nut"), "[page 2, Pies] Pie: Nut | Slice: 3.00");
+    assert_eq!(reading.warning, "");
+}
+
+#[test]
+fn a_cell_can_have_two_lines_and_a_heading_can_stand_beside_its_numbers() {
+    let content = [
+        (50, 700, "Pie"),
+        (150, 700, "Slice"),
+        (250, 700, "Whole"),
+        (50, 680, "Plum and"),
+        (50, 670, "Ginger"),
+        (210, 675, "2.50"),
+        (310, 675, "9.00"),
+        (50, 650, "For our small guests"),
+        (50, 630, "Fig"),
+        (210, 630, "1.00"),
+        (50, 610, "Nut"),
+        (310, 610, "8.00"),
+    ];
+    let reading = read("a.pdf", pdf(&[content.map(|it| text(it.0, it.1, 10, it.2)).concat()]));
+    assert_eq!(reading.with("Plum"), "[page 1] Pie: Plum and Ginger | Slice: 2.50 | Whole: 9.00");
+    assert_eq!(reading.with("Fig"), "[page 1, For our small guests] Pie: Fig | Slice: 1.00");
+}
+
+#[test]
+fn a_row_whose_cells_touch_is_no_section() {
+    let rows = grid(100, &["Mon,closed", "Tuesday to Friday 8:00", "Sat,9:00", "Sun,10:00"]);
+    assert_eq!(read("a.pdf", pdf(&[rows])).with("Sat"), "[page 1] Sat | 9:00");
+}
+
+#[test]
+fn lists_and_texts_side_by_side_stay_apart() {
+    let lists = grid(100, &["Noon,,Night", "Pie,4.00,Pie,6.00", "Tea,2.00,Gin,7.00"]);
+    let reading = read("a.pdf", pdf(&[lists]));
+    assert_eq!(reading.with("4.00"), "[page 1, Noon] Pie | 4.00");
+    assert_eq!(reading.with("6.00"), "[page 1, Night] Pie | 6.00");
+    let lines = [
+        "We bake all our pies in the,Orders for a party need to",
+        "morning and sell out so ev-,reach us two days before so",
+        "ery shelf is bare and empty,that we can buy fresh fruit",
+    ];
+    let reading = read("a.pdf", pdf(&[grid(250, &lines)]));
+    assert!(reading.has("in the\nmorning") && reading.has("every\nshelf"), "{reading:#?}");
+}
+
+#[test]
+fn words_follow_the_direction_of_their_script() {
+    let reading = read("a.pdf", pdf(&[text(50, 700, 10, "12.50 }|{")]));
+    assert_eq!(reading.with("12.50"), "[page 1] سلام 12.50");
+}
+
+#[test]
+fn struck_and_raised_text_is_marked_and_a_link_keeps_its_address() {
+    let struck = text(50, 700, 10, "Pie 1812 each") + "74 703 m 86 703 l S 86 698 m 98 698 l S\n";
+    let raised = text(50, 600, 10, "Tea 4") + &text(80, 604, 6, "90");
+    let reading = read("a.pdf", pdf(&[struck + &raised + &text(50, 100, 10, "Order")]));
+    let expected = "[page 1] Pie ~~18~~ 12 each\nTea 4^(90)\nOrder (https://pie.example)";
+    assert_eq!(reading.with("Pie"), expected);
+}
+
+#[test]
+fn fragments_have_a_warning() {
+    let letters = text(50, 700, 10, "fr e s h p i e s ev e r y d a y");
+    let warning = read("a.pdf", pdf(&[letters])).warning;
+    assert_eq!(warning, "pages whose text is mostly fragments: 1, the first is page 1");
+}
+
+#[test]
+fn a_node_without_poppler_reads_with_a_warning() {
+    let bytes = include_bytes!("../samples/prices.pdf");
+    let reading = try_read("export PATH=/nowhere", "a.pdf", bytes).unwrap();
+    assert!(reading.has("Café & cake 4.5"), "{reading:#?}");
+    assert!(reading.warning.contains("install poppler-utils"), "{reading:#?}");
+}

@@ -1,0 +1,66 @@
+//! One sheet, which LibreOffice has saved in each format.
+
+use crate::{Reading, numbers::xlsx, read, try_read};
+
+const FILES: [(&str, &[u8]); 3] = [
+    ("hotel.xlsx", include_bytes!("../samples/hotel.xlsx")),
+    ("hotel.xls", include_bytes!("../samples/hotel.xls")),
+    ("hotel.ods", include_bytes!("../samples/hotel.ods")),
+];
+
+fn readings() -> [Reading; 3] {
+    FILES.map(|(file, bytes)| read(file, bytes))
+}
+
+#[test]
+fn values_are_as_shown() {
+    for it in readings() {
+        assert_eq!(it.with("Rebate"), "[row 5, Hotel] Offer: Rebate | Weekday: 20%");
+        assert!(it.with("Bar").ends_with("Weekday: 24:00 | Weekend: 26:30"), "{it:#?}");
+    }
+}
+
+#[test]
+fn struck_and_raised_text_is_marked_and_a_link_keeps_its_address() {
+    for it in readings() {
+        assert!(it.has("Weekday: ~~18~~ 12 € | Weekend: 14^(90)"), "{it:#?}");
+        assert!(
+            it.has("(https://hotel.example/garage) | Weekday: ~~8~~ | Weekend: free"),
+            "{it:#?}"
+        );
+    }
+}
+
+#[test]
+fn hidden_parts_stay_out_with_a_warning() {
+    for it in readings() {
+        assert!(!it.has("secret") && !it.has("999"), "{it:#?}");
+        for kind in ["rows", "columns", "texts"] {
+            assert!(it.warning.contains(&format!("hidden {kind} that are left out: 1")), "{it:#?}");
+        }
+    }
+}
+
+#[test]
+fn a_merged_cell_holds_for_its_rows_and_columns() {
+    for it in readings() {
+        assert_eq!(it.with("73"), "[row 3, Hotel] Offer: Loft | Weekday, Weekend: 73");
+    }
+}
+
+#[test]
+fn a_far_cell_needs_no_memory() {
+    let row = |row, column| {
+        format!(r#"<row r="{row}"><c r="{column}{row}" t="str"><v>stray</v></c></row>"#)
+    };
+    let corners = xlsx("", "", &(row(1, "A") + &row(1_048_576, "XFD")));
+    for (file, bytes) in FILES.into_iter().chain([("corners.xlsx", &corners[..])]) {
+        assert!(try_read("ulimit -d 50000", file, bytes).unwrap().has("stray"), "{file}");
+    }
+}
+
+#[test]
+fn a_formula_without_a_value_has_a_warning() {
+    let row = r#"<row><c t="str"><v>Tea</v></c><c><f>1+2</f><v/></c></row>"#;
+    assert_eq!(read("a.xlsx", xlsx("", "", row)).warning, "formulas without a stored value: 1");
+}
