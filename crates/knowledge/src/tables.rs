@@ -134,6 +134,9 @@ impl Table {
             // The row may begin a section all the same, so the earlier one cannot go on.
             if is_in_front && self.fresh_sections == 0 {
                 self.sections.clear();
+                document.warn(
+                    "a row with one cell may begin a section: if it does, write it in capitals",
+                );
             }
             let none = Row::default();
             let is_note = stands_out || is_in_front;

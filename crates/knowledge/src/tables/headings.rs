@@ -8,6 +8,11 @@ use super::{Cell, Row, TITLE_ROWS_MAX, Table};
 
 const HEADING_ROWS_MAX: usize = 3;
 
+/// Cells that stand in place of a price or a time.
+const VALUE_WORDS: &str = "free,closed,on request,ask,sold out,market price,included,n/a,gratis,\
+    kostenlos,geschlossen,auf anfrage,ausverkauft,cerrado,consultar,gratuit,fermé,sur devis,\
+    免费,时价,休息,مجاني,مغلق";
+
 pub(super) enum Verdict {
     Headings,
     Values,
@@ -24,6 +29,12 @@ pub(super) fn shape(text: &str) -> String {
     text.chars().filter(|it| !it.is_numeric() && !".,~".contains(*it)).take(20).collect::<String>()
 }
 
+/// Returns whether a text has the shape of a value, perhaps after some words.
+fn is_shaped_like(text: &str, value: &str) -> bool {
+    let value = shape(value);
+    shape(text) == value || !value.is_empty() && shape(text).ends_with(&value)
+}
+
 fn is_bare_number(text: &str) -> bool {
     has_digits(text) && !text.contains(char::is_alphabetic)
 }
@@ -31,6 +42,11 @@ fn is_bare_number(text: &str) -> bool {
 fn is_price_or_time(text: &str) -> bool {
     is_bare_number(text)
         && (text.contains([':', '€', '$', '£']) || text.matches(['.', ',']).count() == 1)
+}
+
+fn is_value_in_words(text: &str) -> bool {
+    let text = text.to_lowercase();
+    VALUE_WORDS.split(',').any(|it| text == it)
 }
 
 fn has_twins(row: &Row) -> bool {
@@ -41,11 +57,7 @@ fn has_twins(row: &Row) -> bool {
 pub(super) fn joined(upper: &Row, lower: &Row, depth: usize) -> Option<Row> {
     let is_value =
         |it: &Cell| is_bare_number(&it.text) && (!it.is_bold || is_price_or_time(&it.text));
-    if depth + 1 >= HEADING_ROWS_MAX
-        || lower.follows_gap
-        || lower.cells.len() < 2
-        || lower.cells.iter().any(is_value)
-    {
+    if depth + 1 >= HEADING_ROWS_MAX || lower.follows_gap || lower.cells.iter().any(is_value) {
         return None;
     }
     let first = upper.cells.first()?;
@@ -56,7 +68,12 @@ pub(super) fn joined(upper: &Row, lower: &Row, depth: usize) -> Option<Row> {
         .iter()
         .any(|it| it.columns.0 > first.columns.0 && upper.in_line_with(it).count() == 0);
     // A letterhead and a title begin in the same column as the headings below them.
+    let is_unit = |it: &Cell| {
+        !has_digits(&it.text) && (it.text.chars().count() < 4 || it.text.starts_with('('))
+    };
     let is_group = match upper.cells.len() {
+        2.. if corner > first.columns.0 && lower.cells.iter().all(is_unit) => true,
+        _ if lower.cells.len() == 1 => false,
         1 => is_divided && corner < first.columns.0,
         _ => is_divided || fills_gap && (corner != first.columns.0 || has_twins(lower)),
     };
@@ -104,8 +121,11 @@ fn signs(row: &Row, body: &[&Row]) -> Signs {
         let has_repeats = HashSet::<_>::from_iter(&column).len() < column.len();
         let is_short = !column.is_empty() && column.iter().all(|it| it.len() > 2 * own.len());
         let is_alike = has_digits(own)
-            && (is_bare_number(own) || numbers.iter().any(|it| shape(it) == shape(own)));
-        if is_alike && !(has_years && is_year(cell)) || column.contains(&own) {
+            && (is_bare_number(own) || numbers.iter().any(|it| is_shaped_like(own, it)));
+        if is_alike && !(has_years && is_year(cell))
+            || column.contains(&own)
+            || is_numeric && is_value_in_words(own)
+        {
             signs.against += 1;
         } else if is_numeric && has_digits(own) && !own.starts_with(char::is_uppercase) {
             signs.measures_above_numbers += 1;
@@ -170,8 +190,10 @@ pub(super) fn judge(table: &Table, row: &Row, below: &[Row]) -> Verdict {
         let stands_out = is_marked && is_apart && is_wordy(row);
         signs.against == 0 && (above_numbers >= needed || stands_out)
     };
+    let is_known = |it: &Cell| table.headings.cells.iter().any(|old| old.text == it.text);
+    let is_sure = is_top || is_marked || is_apart && width > 2 || row.cells.iter().any(is_known);
     match is_heading {
-        true if is_phrase && !(is_top || table.follows_gap || is_marked) => Verdict::Doubt,
+        true if !is_sure => Verdict::Doubt,
         true => Verdict::Headings,
         // Words below a gap, where the table had numbers, are no values of that table.
         false

@@ -76,7 +76,7 @@ impl Sheet {
         self.values.sort_by_key(|it| it.position);
         self.merges.sort_unstable();
         let mut merges = self.merges.iter().peekable();
-        // The merged cells that reach into the row, with their last position, by their first column.
+        // The merged cells that reach into the row, with their ends, by their first column.
         let mut open: BTreeMap<u32, (Position, Option<Cell>)> = BTreeMap::new();
         let mut hidden_rows = 0;
         let mut hidden_columns = BTreeSet::new();

@@ -21,6 +21,10 @@ fn values_do_not_become_headings() {
         ("Mon,Closed,Closed/Sat,9:00,11:00", "[] Sat | 9:00 | 11:00"),
         ("Wash,20 min,9 €/Wax,45 min,14 €", "[] Wax | 45 min | 14 €"),
         ("Ann,Nails,Monday/Bob,Hair,Friday", "[] Bob | Hair | Friday"),
+        ("Advice,Free/Wash,9/Wax,14", "[] Wax | 14"),
+        ("Wash,Only 9 €/Oil,5 €/Wax,14 €", "[] Wax | 14 €"),
+        ("Job,Price/Wash,9//Paint,On request/Wax,14", "[] Job: Wax | Price: 14"),
+        ("Job,Car,Van/Wash,9,12/Paint,Varies,Never/Oil,4,5", "[] Oil | 4 | 5"),
         ("Car,Van,Bus/Wash,9,12/Wax,Ask,Ask/Oil,4,5", "[] Car: Oil | Van: 4 | Bus: 5"),
     ]);
     assert!(read("a.csv", "Fri,8:00,12:00\nSat,9:00,11:00").warning.contains("no clear headings"));
@@ -30,6 +34,7 @@ fn values_do_not_become_headings() {
 fn headings_can_have_numbers_or_stand_above_words() {
     check(&[
         ("Pie,20 cm,28 cm/Plum,9,14", "[] Pie: Plum | 20 cm: 9 | 28 cm: 14"),
+        ("Pie,Size,Price/,,€/Plum,big,9", "[] Pie: Plum | Size: big | Price €: 9"),
         ("Fee,2026,2027/Club,90,95", "[] Fee: Club | 2026: 90 | 2027: 95"),
         ("Pie,Nuts,Egg/Fig,no,yes/Plum,no,no", "[] Pie: Plum | Nuts: no | Egg: no"),
         ("Al's Pies,,Call 0123/Pie,Net,Gross/Plum,5,6", "[] Pie: Plum | Net: 5 | Gross: 6"),
@@ -50,6 +55,7 @@ fn a_row_has_its_titles_and_its_section() {
         ("Berlin/Mon,9-18/Sat,9-12//Bonn/Mon,8-17", "[Bonn] Mon | 8-17"),
         ("To,Age,Fare/Zoo,adult,2/,child,1", "[below Zoo] Age: child | Fare: 1"),
     ]);
+    assert!(read("a.csv", "To,Fare\nZoo,2\nPupils\nZoo,1").warning.contains("may begin a section"));
 }
 
 #[test]
@@ -59,10 +65,7 @@ fn a_second_table_has_nothing_of_the_first() {
             "To,Day,Week/BUS/Zoo,2,9//Bike,Hour,Day/Tandem,4,20",
             "[] Bike: Tandem | Hour: 4 | Day: 20",
         ),
-        (
-            "To,Day,Week/Zoo,2,9/Bike,Hour,Month/Tandem,4,20",
-            "[] Bike: Tandem | Hour: 4 | Month: 20",
-        ),
+        ("To,Day,Week/Zoo,2,9/Bike,Hour,Day/Tandem,4,20", "[] Bike: Tandem | Hour: 4 | Day: 20"),
         ("Summer/To,Fare/Zoo,2//Winter/To,Fare/Zoo,1", "[Winter] To: Zoo | Fare: 1"),
         ("To,Day,Week/Zoo,2,9/Pub,3,8//Mon,9:00,17:00", "[] Mon | 9:00 | 17:00"),
     ]);

@@ -6,7 +6,8 @@ fn docx(body: &str) -> Reading {
     let styles = r#"<styles><style styleId="Note"><rPr><vanish/></rPr></style>
         <style styleId="Memo"><basedOn val="Note"/></style>
         <style styleId="1"><pPr><outlineLvl val="0"/></pPr></style></styles>"#;
-    let links = r#"<Relationships><Relationship Id="a" Target="https://spa.example/book"/></Relationships>"#;
+    let links = r#"<Relationships>
+        <Relationship Id="a" Target="https://spa.example/book"/></Relationships>"#;
     let parts = [
         ("word/document.xml", &*format!("<document><body>{body}</body></document>")),
         ("word/styles.xml", styles),
