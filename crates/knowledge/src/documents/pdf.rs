@@ -100,7 +100,9 @@ fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<O
                 let mut words = std::mem::take(&mut words);
                 if faults.check(page, words.iter().map(|it| it.text.as_str())) {
                     if let Some((pdf, id)) = pdf.as_ref().zip(pages.get(&page)) {
-                        drawings::apply(pdf, page, *id, &mut words);
+                        // A panic of the library costs only the marks of this page.
+                        let apply = || drawings::apply(pdf, page, *id, &mut words);
+                        let _ = catch_unwind(AssertUnwindSafe(apply));
                     }
                     lines.extend(words::lines(page, words));
                 }

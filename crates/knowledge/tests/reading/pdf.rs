@@ -116,7 +116,8 @@ fn words_follow_the_direction_of_their_script() {
 #[test]
 fn struck_and_raised_text_is_marked_and_a_link_keeps_its_address() {
     let struck = text(50, 700, 10, "Pie 1812 each") + "74 703 m 86 703 l S 86 698 m 98 698 l S\n";
-    let raised = text(50, 600, 10, "Tea 4") + &text(80, 604, 6, "90");
+    let rule = "20 603 m 400 603 l S\n";
+    let raised = text(50, 600, 10, "Tea 4") + rule + &text(80, 604, 6, "90");
     let reading = read("a.pdf", pdf(&[struck + &raised + &text(50, 100, 10, "Order")]));
     let expected = "[page 1] Pie ~~18~~ 12 each\nTea 4^(90)\nOrder (https://pie.example)";
     assert_eq!(reading.with("Pie"), expected);

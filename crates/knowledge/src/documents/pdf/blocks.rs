@@ -50,7 +50,10 @@ impl<'a> Block<'a> {
                         || inside.map(|it| it.area.width()).sum::<f32>() < 0.7 * column.width())
             };
             let crosses = line.pieces.iter().any(|it| hits(it) > 1);
-            let is_section = matches!(&line.pieces[..], [it] if it.text.len() < SECTION_BYTES_MAX && !has_price_or_time(&it.text));
+            let text = &line.pieces[0].text;
+            let is_section = line.pieces.len() == 1
+                && text.len() < SECTION_BYTES_MAX
+                && !has_price_or_time(text);
             if crosses && !is_section
                 || columns.iter().any(is_divided)
                 || columns.len() > COLUMNS_MAX
@@ -82,7 +85,7 @@ impl<'a> Block<'a> {
         block
     }
 
-    /// Joins a heading and the numbers beside it, which a spreadsheet prints at the two edges of a column.
+    /// Joins a heading and its numbers, which a spreadsheet prints at opposite edges of a column.
     fn join_headings_to_numbers(&mut self) {
         let is_from_right = self.is_from_right();
         for at in (1..self.columns.len()).rev() {
@@ -150,12 +153,15 @@ impl<'a> Block<'a> {
         let are_pairs = count > 3
             && count.is_multiple_of(2)
             && (1..count).all(|at| has_amounts(at) != has_amounts(at - 1));
+        // Names and prices take turns, and no headings tie the pairs together.
         if are_pairs && !is_one_table {
             return Some(2);
         }
+        // Each column has names together with their prices.
         if (0..count).all(is_list) {
             return Some(1);
         }
+        // Running text stands beside other text, or beside a table of its own.
         let is_free = |at: usize| !has_amounts(at);
         (1..count).find(|at| {
             is_prose(at - 1) && is_prose(*at) && (0..count).all(is_free)

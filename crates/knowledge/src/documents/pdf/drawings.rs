@@ -109,7 +109,16 @@ pub(super) fn apply(pdf: &Document, number: u32, page: ObjectId, words: &mut Vec
     };
     ligatures::mend(pdf, number, matrix, words);
     if let Ok(content) = pdf.get_and_decode_page_content(page) {
-        let lines = thin_lines(&content, matrix);
+        let mut lines = thin_lines(&content, matrix);
+        // A line that strikes text begins and ends at that text.
+        lines.retain(|line| {
+            [line.left, line.right].iter().all(|end| {
+                words.iter().any(|Word { area, .. }| {
+                    (area.top..area.bottom).contains(&line.middle())
+                        && (area.left - area.height()..area.right + area.height()).contains(end)
+                })
+            })
+        });
         *words = words.drain(..).flat_map(|it| strike(it, &lines)).collect();
     }
     let annotations = pdf.get_page_annotations(page).unwrap_or_default();
