@@ -7,7 +7,7 @@ use calamine::{Data, DataType, Reader, SheetVisible};
 use zip::ZipArchive;
 
 use super::{Row, add_rows, formats::general, ods, xls, xlsx};
-use crate::passages::Document;
+use crate::{documents::xml::DAMAGED, passages::Document};
 
 pub(super) const NO_WORKBOOK: &str =
     "is no spreadsheet, or has a password: save it again without one";
@@ -25,12 +25,13 @@ fn bare_text(cell: &Data) -> String {
     }
 }
 
-/// Reads rare formats, such as that of Excel 95. The library knows only their bare values.
+/// Reads rare formats such as Excel 95, and faulty exports. The library knows only bare values.
 fn add_bare_values(document: &mut Document, bytes: &[u8]) -> Result<()> {
     let mut workbook =
         calamine::open_workbook_auto_from_rs(Cursor::new(bytes)).context(NO_WORKBOOK)?;
-    document
-        .warn("numbers lack their formats, and hidden rows and columns are read: save it as XLSX");
+    document.warn(
+        "numbers lack their formats, and hidden rows and columns are read: save it again as XLSX",
+    );
     for sheet in workbook.sheets_metadata().to_vec() {
         if sheet.visible != SheetVisible::Visible {
             document.warn(HIDDEN_SHEETS);
@@ -45,17 +46,26 @@ fn add_bare_values(document: &mut Document, bytes: &[u8]) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
+/// Returns false if the workbook has none of the usual formats.
+fn add_shown_values(document: &mut Document, bytes: &[u8]) -> Result<bool> {
     if let Some(stream) = xls::stream(bytes) {
-        return xls::add(document, &stream);
+        return xls::add(document, &stream).map(|()| true);
     }
-    if let Ok(mut archive) = ZipArchive::new(Cursor::new(bytes)) {
-        if archive.index_for_name(ods::CONTENT).is_some() {
-            return ods::add(document, &mut archive);
-        }
-        if let Some(name) = xlsx::main_part(&mut archive)? {
-            return xlsx::add(document, &mut archive, &name);
+    let Ok(mut archive) = ZipArchive::new(Cursor::new(bytes)) else { return Ok(false) };
+    if archive.index_for_name(ods::CONTENT).is_some() {
+        return ods::add(document, &mut archive).map(|()| true);
+    }
+    let Some(name) = xlsx::main_part(&mut archive)? else { return Ok(false) };
+    xlsx::add(document, &mut archive, &name).map(|()| true)
+}
+
+pub(crate) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
+    match add_shown_values(document, bytes) {
+        Ok(true) => Ok(()),
+        Err(why) if why.to_string() != DAMAGED => Err(why),
+        _ => {
+            *document = Document::default();
+            add_bare_values(document, bytes)
         }
     }
-    add_bare_values(document, bytes)
 }

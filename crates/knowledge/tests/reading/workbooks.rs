@@ -60,6 +60,12 @@ fn a_far_cell_needs_no_memory() {
 }
 
 #[test]
+fn a_workbook_with_faulty_markup_gives_its_bare_values_with_a_warning() {
+    let reading = read("a.xlsx", xlsx("", "", r#"<row><c t="str"><v>Tea</v></c></x:row>"#));
+    assert!(reading.has("Tea") && reading.warning.contains("lack their formats"), "{reading:#?}");
+}
+
+#[test]
 fn a_formula_without_a_value_has_a_warning() {
     let row = r#"<row><c t="str"><v>Tea</v></c><c><f>1+2</f><v/></c></row>"#;
     assert_eq!(read("a.xlsx", xlsx("", "", row)).warning, "formulas without a stored value: 1");
