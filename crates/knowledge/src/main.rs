@@ -6,15 +6,19 @@
 //!
 //! - `upload.rs` joins the parts of a file.
 //! - `documents.rs`, `tables.rs` and `word.rs` read it into the `passages.rs` that a search finds.
-//! - `store.rs` keeps the passages in HOME, and searches them.
+//! - `store.rs` keeps the passages in HOME, with the `language.rs` and the `vectors.rs` of each file.
+//! - `search.rs` finds them.
 
 #![forbid(unsafe_code)]
 
 mod documents;
+mod language;
 mod passages;
+mod search;
 mod store;
 mod tables;
 mod upload;
+mod vectors;
 mod word;
 
 use std::{env, io, panic::catch_unwind, path::Path};
@@ -26,7 +30,11 @@ use serde_json::{Value, json};
 use self::{
     store::Store,
     upload::{Part, Progress},
+    vectors::{Embedded, Embedder, Meaning},
 };
+
+/// Number of the passages that an upload shows.
+const PREVIEW_PASSAGES: usize = 5;
 
 #[derive(Deserialize)]
 #[serde(tag = "op")]
@@ -38,12 +46,18 @@ enum Request {
     #[serde(rename = "delete_knowledge")]
     Delete { file: String },
     #[serde(rename = "search_knowledge")]
-    Search { query: String },
+    Search { query: String, meaning: Option<Meaning> },
+    #[serde(rename = "list_unembedded")]
+    ListUnembedded { embedder: Embedder },
+    #[serde(rename = "put_vectors")]
+    PutVectors { embedder: Embedder, vectors: Vec<Embedded> },
 }
 
 fn put(store: &Store, part: &Part) -> Result<Value> {
-    let stored = || store.files().map(|all| all.into_iter().find(|it| it.file == part.file));
-    if stored()?.is_none_or(|it| it.request_id != part.request_id) {
+    let stored = |database: &_| {
+        store::files(database).map(|all| all.into_iter().find(|it| it.file == part.file))
+    };
+    if stored(&store.open()?)?.is_none_or(|it| it.request_id != part.request_id) {
         let bytes = match part.add_to(&store.scratch)? {
             Progress::Open => return Ok(json!({})),
             Progress::Lost => return Ok(json!({"error": "upload_lost"})),
@@ -59,16 +73,38 @@ fn put(store: &Store, part: &Part) -> Result<Value> {
             }
         }
     }
-    Ok(json!({"files": Vec::from_iter(stored()?)}))
+    let database = store.open()?;
+    let mut files = Vec::from_iter(stored(&database)?);
+    for it in &mut files {
+        it.first_passages = store::passages(&database, "file = ?", [&it.file], PREVIEW_PASSAGES)?;
+    }
+    Ok(json!({"files": files, "coverage": vectors::coverage(&database, None)?}))
 }
 
 fn answer() -> Result<Value> {
     let store = Store::of(Path::new(&env::var("HOME")?));
     Ok(match serde_json::from_str(&io::read_to_string(io::stdin())?)? {
         Request::Put(part) => put(&store, &part)?,
-        Request::List => json!({"files": store.files()?}),
-        Request::Delete { file } => json!({"erased": store.delete(&file)?}),
-        Request::Search { query } => json!({"passages": store.search(&query)?}),
+        Request::List => {
+            let database = store.open()?;
+            let coverage = vectors::coverage(&database, None)?;
+            json!({"files": store::files(&database)?, "coverage": coverage})
+        }
+        Request::Delete { file } => {
+            let erased = store.delete(&file)?;
+            json!({"erased": erased, "coverage": vectors::coverage(&store.open()?, None)?})
+        }
+        Request::Search { query, meaning } => {
+            json!(search::run(&store.open()?, &query, meaning.as_ref())?)
+        }
+        Request::ListUnembedded { embedder } => {
+            let database = store.open()?;
+            let coverage = vectors::coverage(&database, Some(&embedder))?;
+            json!({"unembedded": vectors::lacking(&database, &embedder)?, "coverage": coverage})
+        }
+        Request::PutVectors { embedder, vectors } => {
+            json!({"coverage": store.change(|it| vectors::put(it, &embedder, &vectors))?})
+        }
     })
 }
 

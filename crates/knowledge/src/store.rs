@@ -9,10 +9,10 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use rusqlite::{Connection, OpenFlags, Row, params};
+use rusqlite::{Connection, OpenFlags, Params, params};
 use serde::Serialize;
 
-use crate::{passages::Document, upload::Part};
+use crate::{language, passages::Document, search::for_index, upload::Part, vectors};
 
 const FORMAT: u32 = 1;
 const SCHEMA: &str = "
@@ -20,38 +20,51 @@ const SCHEMA: &str = "
     PRAGMA user_version = 1;
     CREATE TABLE files (
         id INTEGER PRIMARY KEY, file UNIQUE, size, passages, updated_ms, warning, request_id);
-    CREATE TABLE passages (id INTEGER PRIMARY KEY, file_id, place, text);
-    CREATE VIRTUAL TABLE words USING fts5(
-        text, content = '', contentless_delete = 1,
-        tokenize = \"porter unicode61 remove_diacritics 2 categories 'L* N* M* Co'\");";
-const SEARCH: &str = "
-    SELECT file, place, text
-    FROM (SELECT rowid, bm25(words) AS score FROM words(?) ORDER BY score, rowid LIMIT 12) AS found
-    JOIN passages ON passages.id = found.rowid JOIN files ON files.id = file_id
-    ORDER BY score, found.rowid";
+    CREATE TABLE passages (id INTEGER PRIMARY KEY, file_id, place, text);";
+pub(crate) const TOKENIZER: &str =
+    "tokenize = \"porter unicode61 remove_diacritics 2 categories 'L* N* M* Co'\"";
+/// Tables that release 0.6.0 lacks. They need no new format, so a bot can fail over to such a node.
+const ADDITIONS: &str = "
+    CREATE TABLE readings (id INTEGER PRIMARY KEY, version, language);
+    CREATE TABLE vectors (id INTEGER PRIMARY KEY, vector);
+    CREATE TABLE embedder (model, sample);";
+/// Keep those tables right also while that release changes the files.
+const TRIGGERS: &str = "
+    CREATE TRIGGER reading_ends AFTER DELETE ON files
+        BEGIN DELETE FROM readings WHERE id = old.id; END;
+    CREATE TRIGGER vector_ends AFTER DELETE ON passages
+        BEGIN DELETE FROM vectors WHERE id = old.id; END;";
+/// Raise this after the mend of a reader, so that the list asks for the files again.
+const READING_VERSION: u32 = 1;
 const FILES_MAX: u32 = 500;
 const STORE_BYTES_MAX: u64 = 500 << 20;
-/// About 1,500 tokens.
-const RESULT_BYTES_MAX: usize = 6_000;
-const TERMS_MAX: usize = 32;
-/// A shorter word is the beginning of too many others.
-const PREFIX_LETTERS_MIN: usize = 4;
 
 #[derive(Serialize)]
 pub(crate) struct StoredFile {
     pub(crate) file: String,
     size: u32,
-    passages: u32,
+    pub(crate) passages: u32,
     updated_ms: i64,
     warning: String,
     pub(crate) request_id: String,
+    outdated: bool,
+    pub(crate) language: String,
+    pub(crate) first_passages: Vec<Found>,
 }
 
 #[derive(Serialize)]
 pub(crate) struct Found {
+    #[serde(skip)]
+    pub(crate) id: i64,
     file: String,
     place: String,
-    text: String,
+    pub(crate) text: String,
+}
+
+impl Found {
+    pub(crate) fn bytes(&self) -> usize {
+        self.file.len() + self.place.len() + self.text.len()
+    }
 }
 
 pub(crate) struct Store {
@@ -60,41 +73,44 @@ pub(crate) struct Store {
     pub(crate) scratch: PathBuf,
 }
 
-/// Thai, Chinese and Japanese have no spaces, and Korean joins its particles to the words.
-fn is_unspaced(letter: char) -> bool {
-    matches!(letter, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{9fff}' | '\u{ac00}'..='\u{d7af}')
+fn has_additions(database: &Connection) -> Result<bool> {
+    Ok(database.table_exists(Some("main"), "readings")?)
 }
 
-/// Returns a text as the index must read it.
-fn for_index(text: &str) -> String {
-    let mut plain = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            // PDFs have these ligatures and soft hyphens.
-            '\u{fb00}'..='\u{fb04}' => {
-                plain += ["ff", "fi", "fl", "ffi", "ffl"][letter as usize - 0xfb00]
-            }
-            '\u{ad}' => {}
-            _ if is_unspaced(letter) => plain.extend([' ', letter, ' ']),
-            _ => plain.push(letter),
-        }
-    }
-    plain
+pub(crate) fn files(database: &Connection) -> Result<Vec<StoredFile>> {
+    let mut select =
+        database.prepare("SELECT * FROM files LEFT JOIN readings USING (id) ORDER BY file")?;
+    let all = select.query_map([], |row| {
+        Ok(StoredFile {
+            file: row.get("file")?,
+            size: row.get("size")?,
+            passages: row.get("passages")?,
+            updated_ms: row.get("updated_ms")?,
+            warning: row.get("warning")?,
+            request_id: row.get("request_id")?,
+            outdated: row.get::<_, Option<u32>>("version")? < Some(READING_VERSION),
+            language: row.get::<_, Option<String>>("language")?.unwrap_or_default(),
+            first_passages: Vec::new(),
+        })
+    })?;
+    Ok(all.collect::<Result<_, _>>()?)
 }
 
-/// Returns a query for any of the words. Quotes keep a guest's text from being an operator.
-fn any_word(query: &str) -> String {
-    let plain = for_index(query);
-    let is_gap = |it: char| it.is_whitespace() || it.is_control() || it.is_ascii_punctuation();
-    let words = Vec::from_iter(plain.split(is_gap).filter(|it| !it.is_empty()).take(TERMS_MAX));
-    let single = words.iter().map(|word| {
-        let is_prefix =
-            word.chars().count() >= PREFIX_LETTERS_MIN && word.chars().all(char::is_alphabetic);
-        format!("\"{word}\"{}", if is_prefix { "*" } else { "" })
-    });
-    // Pairs rank "item 12" above an item that costs 12.
-    let pairs = words.windows(2).map(|it| format!("\"{}\"", it.join(" ")));
-    Vec::from_iter(single.chain(pairs)).join(" OR ")
+/// Returns the first passages that fulfil an SQL condition, in the order of their files.
+pub(crate) fn passages(
+    database: &Connection,
+    condition: &str,
+    values: impl Params,
+    limit: usize,
+) -> Result<Vec<Found>> {
+    let mut select = database.prepare(&format!(
+        "SELECT passages.id, file, place, text FROM passages CROSS JOIN files ON files.id = file_id
+        WHERE {condition} ORDER BY passages.id LIMIT {limit}"
+    ))?;
+    let all = select.query_map(values, |row| {
+        Ok(Found { id: row.get(0)?, file: row.get(1)?, place: row.get(2)?, text: row.get(3)? })
+    })?;
+    Ok(all.collect::<Result<_, _>>()?)
 }
 
 fn remove(database: &Connection, file: &str) -> Result<usize> {
@@ -115,48 +131,21 @@ impl Store {
         }
     }
 
-    fn select<T>(
-        &self,
-        query: &str,
-        values: impl rusqlite::Params,
-        read: fn(&Row<'_>) -> rusqlite::Result<T>,
-    ) -> Result<Vec<T>> {
+    /// Opens the present state for reading. Missing tables appear as empty ones.
+    pub(crate) fn open(&self) -> Result<Connection> {
         if !self.path.try_exists()? {
-            return Ok(Vec::new());
+            let empty = Connection::open_in_memory()?;
+            empty.execute_batch(&[SCHEMA, ADDITIONS].concat())?;
+            return Ok(empty);
         }
         let database = Connection::open_with_flags(&self.path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
         let format: u32 = database.pragma_query_value(None, "user_version", |it| it.get(0))?;
         ensure!(format == FORMAT, "its knowledge has the format {format}: upgrade this node");
-        Ok(database.prepare(query)?.query_map(values, read)?.collect::<Result<_, _>>()?)
-    }
-
-    pub(crate) fn files(&self) -> Result<Vec<StoredFile>> {
-        self.select("SELECT * FROM files ORDER BY file", [], |row| {
-            Ok(StoredFile {
-                file: row.get("file")?,
-                size: row.get("size")?,
-                passages: row.get("passages")?,
-                updated_ms: row.get("updated_ms")?,
-                warning: row.get("warning")?,
-                request_id: row.get("request_id")?,
-            })
-        })
-    }
-
-    pub(crate) fn search(&self, query: &str) -> Result<Vec<Found>> {
-        let query = any_word(query);
-        if query.is_empty() {
-            return Ok(Vec::new());
+        database.execute_batch("PRAGMA temp_store = MEMORY")?;
+        if !has_additions(&database)? {
+            database.execute_batch(&ADDITIONS.replace("TABLE", "TEMP TABLE"))?;
         }
-        let mut all = self.select(SEARCH, [query], |row| {
-            Ok(Found { file: row.get(0)?, place: row.get(1)?, text: row.get(2)? })
-        })?;
-        let mut bytes = 0;
-        all.retain(|it| {
-            bytes += it.file.len() + it.place.len() + it.text.len();
-            bytes <= RESULT_BYTES_MAX
-        });
-        Ok(all)
+        Ok(database)
     }
 
     fn write_draft<T>(
@@ -168,13 +157,19 @@ impl Store {
             fs::copy(&self.path, draft)?;
         } else {
             File::create(draft)?;
-            Connection::open(draft)?.execute_batch(SCHEMA)?;
+            Connection::open(draft)?.execute_batch(&format!(
+                "{SCHEMA} CREATE VIRTUAL TABLE words USING fts5(
+                    text, content = '', contentless_delete = 1, {TOKENIZER})"
+            ))?;
         }
         let database = Connection::open(draft)?;
         database.execute_batch(
             "PRAGMA journal_mode = OFF; PRAGMA temp_store = MEMORY; \
              PRAGMA secure_delete = ON; BEGIN",
         )?;
+        if !has_additions(&database)? {
+            database.execute_batch(&[ADDITIONS, TRIGGERS].concat())?;
+        }
         let result = edit(&database)?;
         database.execute_batch("COMMIT")?;
         let count: u32 = database.query_row("SELECT count(*) FROM files", [], |it| it.get(0))?;
@@ -187,7 +182,7 @@ impl Store {
         Ok(result)
     }
 
-    fn change<T>(&self, edit: impl FnOnce(&Connection) -> Result<T>) -> Result<T> {
+    pub(crate) fn change<T>(&self, edit: impl FnOnce(&Connection) -> Result<T>) -> Result<T> {
         fs::create_dir_all(&self.scratch)?;
         let home = File::open(self.path.with_file_name("."))?;
         let lock = File::open(&self.scratch)?;
@@ -206,11 +201,16 @@ impl Store {
         document: &Document,
     ) -> Result<()> {
         self.change(|database| {
+            let earlier = vectors::SetAside::take(database, file)?;
             remove(database, file)?;
             let count = u32::try_from(document.passages.len())?;
             let file_id = database
                 .prepare("INSERT INTO files VALUES (NULL, ?, ?, ?, unixepoch() * 1000, ?, ?)")?
                 .insert(params![file, size, count, document.warning, request_id])?;
+            database.execute(
+                "INSERT INTO readings VALUES (?, ?, ?)",
+                params![file_id, READING_VERSION, language::of(document)],
+            )?;
             let mut add_passage =
                 database.prepare("INSERT INTO passages VALUES (NULL, ?, ?, ?)")?;
             let mut add_words =
@@ -225,13 +225,13 @@ impl Store {
                 add_words
                     .execute(params![id, for_index(&format!("{} {} {file}", it.topic, it.text))])?;
             }
-            Ok(())
+            earlier.give_back(database, file_id)
         })
     }
 
     /// Returns the number of removed files.
     pub(crate) fn delete(&self, file: &str) -> Result<usize> {
-        if self.files()?.iter().all(|it| it.file != file) {
+        if files(&self.open()?)?.iter().all(|it| it.file != file) {
             return Ok(0);
         }
         self.change(|database| remove(database, file))
