@@ -23,7 +23,7 @@ use std::sync::LazyLock;
 
 use input::Input;
 // The included modules find each other at the root of their crate.
-use targets::document::{passages, tables, word};
+use targets::document::readers::{documents, passages, tables, word};
 use targets::output::{board, events, output, process, progress, spool};
 
 /// Panics if a parser breaks a property. Returns none for an input that the parser refuses.

@@ -1,13 +1,13 @@
 //! The files that owners give their bots: documents to search, and skills.
 
-#[path = "../../../crates/knowledge/src/documents.rs"]
-mod documents;
-#[path = "../../../crates/knowledge/src/passages.rs"]
-pub mod passages;
-#[path = "../../../crates/knowledge/src/tables.rs"]
-pub mod tables;
-#[path = "../../../crates/knowledge/src/word.rs"]
-pub mod word;
+// A path to the folder lets each of these modules find its own folder.
+#[path = "../../../crates/knowledge/src"]
+pub mod readers {
+    pub mod documents;
+    pub mod passages;
+    pub mod tables;
+    pub mod word;
+}
 
 use std::io::{Cursor, Write};
 
@@ -24,7 +24,7 @@ pub const CHECKS: &[Check] = &[text_keeps_its_words, markup_of_word_is_read, ski
 const PASSAGE_BYTES_MAX: usize = 2_000;
 
 fn read(name: &str, bytes: &[u8]) -> Option<String> {
-    let passages = documents::read(name, bytes).ok()?.passages;
+    let passages = readers::documents::read(name, bytes).ok()?.passages;
     assert!(passages.iter().all(|it| (1..=PASSAGE_BYTES_MAX).contains(&it.text.len())));
     Some(passages.into_iter().map(|it| it.text).collect())
 }
