@@ -3,10 +3,12 @@
 // The model calls the tool that fits a guest's words, and repeats the tool's first line. It repeats an interrupted call.
 // GET /write?from=ID&text=TEXT[&file=KIND] writes to the bot, and /texts lists all that chats and the notifier have got.
 // After /hang, the model once gives no answer to a tool's result.
+// /vectors?state=down|other|up breaks the model for embeddings after three more calls, replaces it, or mends it.
 import { createServer } from "node:http";
 
 import { makeFile, newPhoto } from "../../gateways/contract/files.mjs";
 import { readParameters } from "../gateways/bot-parameters.mjs";
+import { EmbeddingModel } from "../gateways/embedding-service.mjs";
 import { sendReply } from "../gateways/model-service.mjs";
 import { TelegramBot, readPath } from "../gateways/telegram-service.mjs";
 
@@ -15,6 +17,7 @@ const FILES = {
   "page.html": Buffer.from("<script>alert(1)</script>"),
 };
 const bot = new TelegramBot();
+const embedder = new EmbeddingModel();
 /** @type {string[]} */
 const texts = [];
 let hangs = false;
@@ -59,6 +62,8 @@ createServer(async (request, response) => {
     const reply = replyTo(parameters.messages);
     return reply && sendReply(parameters, reply, response);
   }
+  if (path.endsWith("/embeddings")) return embedder.answer(request, parameters, response);
+  if (path === "/vectors") embedder.enter(parameters.state);
   if (path === "/write") write(parameters);
   if (path === "/notify" && parameters.notes) texts.push(`notifier: ${parameters.text}`);
   hangs ||= path === "/hang";

@@ -48,6 +48,7 @@ fill:
   - [DeleteKnowledge, *document, NOT_SUPPORTED]
   - [ListKnowledge, *a, NOT_SUPPORTED]
   - [SearchKnowledge, *a, NOT_SUPPORTED]
+  - [EmbedKnowledge, *a, NOT_SUPPORTED]
   - [TestBot, *a, NOT_SUPPORTED]
   - [BlockGuest, &guest {name: fleets/f/agents/a, guest: "telegram:1"}, NOT_SUPPORTED]
   - [UnblockGuest, *guest, NOT_SUPPORTED]

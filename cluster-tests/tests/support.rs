@@ -4,6 +4,8 @@
 
 #![allow(clippy::print_stdout, reason = "the story prints its times")]
 
+mod knowledge;
+
 use std::{fs, time::Instant};
 
 use cluster_tests::{
@@ -41,6 +43,7 @@ impl Cafe {
             .unwrap();
         let manifest = read_checkout("examples/support/cafe.yaml")
             .replace("https://models.example.com", STAND_INS)
+            .replace("knowledge: true", "knowledge: true\n          embeddings: main/vectors")
             .replace("me: 4711", &format!("me: 4711, server: {STAND_INS:?}"))
             .replace("runtime: nanobot", &format!("runtime: {runtime}"))
             .replace(
@@ -229,8 +232,14 @@ fn tell_the_story(cafe: &mut Cafe) {
     cafe.apply_tries_tools_and_tests();
     let mut phone = cafe.phone();
     phone.click("Knowledge");
+    knowledge::check_a_small_file(cafe, &mut phone);
+    knowledge::read_a_pdf(cafe);
+    knowledge::outlast_faults_of_the_model(cafe, &mut phone);
+    // The rest of the story shows that a bot without its vectors serves on.
+    cafe.get("vectors?state=down");
     upload(&mut phone, "prices.csv", PRICES);
     phone.wait_for("The bot knows prices.csv now.");
+    phone.wait_for("main/vectors fails with status 500");
     upload(&mut phone, "prices.csv", "'%PDF-1.4'");
     see(&mut phone, "prices.csv is no PDF", "knowledge");
     let began = Instant::now();

@@ -15,13 +15,16 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-use fleet_ingress::{Backend, Connection, KeyHolder, Outbound, models::Entry};
+use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound, models::Entry};
 use fleet_proto::{
     host::{
         Addressee, Allowance, FleetRoutes, SetRoutesRequest,
         model_entry_service_server::ModelEntryService,
     },
-    v1::{Bot, BotTools, KnowledgePassage, Member, ModelRoute, model_route::Api},
+    v1::{
+        Bot, BotTools, KnowledgePassage, Member, ModelRoute, SearchKnowledgeResponse,
+        model_route::Api,
+    },
 };
 use fleet_types::{AgentId, HostPort};
 use hyper::{server::conn::http1, service::service_fn};
@@ -81,7 +84,8 @@ impl Backend for NoNode {
         &self,
         _: &AgentId,
         query: &str,
-    ) -> Result<Vec<KnowledgePassage>, Status> {
+        _: &BookUsage,
+    ) -> Result<SearchKnowledgeResponse, Status> {
         let request = json!({"op": "search_knowledge", "query": query}).to_string();
         let program = env::current_exe()?.with_file_name("fleet-knowledge");
         let mut shell = Command::new("sh");
@@ -95,7 +99,17 @@ impl Backend for NoNode {
                 ["file", "place", "text"].map(|key| it[key].as_str().unwrap_or_default().into());
             KnowledgePassage { file, place, text }
         };
-        Ok(reply["passages"].as_array().into_iter().flatten().map(passage).collect())
+        let list = |key: &str| reply[key].as_array().into_iter().flatten().map(passage).collect();
+        Ok(SearchKnowledgeResponse {
+            passages: list("passages"),
+            other_passages: list("other_passages"),
+            note: reply["note"].as_str().unwrap_or_default().into(),
+            ..SearchKnowledgeResponse::default()
+        })
+    }
+
+    async fn lacking_vectors(&self, _: &AgentId) -> Result<String, Status> {
+        no_node()
     }
 
     async fn pass_tests(&self, _: &AgentId) -> Result<(), Status> {

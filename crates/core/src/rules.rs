@@ -217,6 +217,9 @@ pub const RULES_OF_CLOSED_DOMAINS: u32 = 12;
 /// First version in which a claim stores the parts that its manifest states.
 pub const RULES_OF_CLAIMED_PARTS: u32 = 13;
 
+/// First version that stores a bot's model for embeddings.
+pub const RULES_OF_EMBEDDINGS: u32 = 13;
+
 /// First version that lists the whole copies of each HOME, and stores the revocation of a lease.
 pub const RULES_OF_COPY_LISTS: u32 = 13;
 

@@ -18,7 +18,6 @@ use crate::{channels::one_line, template::Variables};
 
 /// Longest name or preview, in characters.
 const LINE_CHARS_MAX: usize = 200;
-const QUERY_CHARS_MAX: usize = 1_000;
 /// The end of the year 9999, in milliseconds. JSON has no form for a later time.
 const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
@@ -118,7 +117,55 @@ pub enum Request {
     },
     SearchKnowledge {
         query: String,
+        meaning: Option<Meaning>,
     },
+    ListUnembedded {
+        embedder: Embedder,
+    },
+    PutVectors {
+        embedder: Embedder,
+        vectors: Vec<Embedded>,
+    },
+}
+
+/// The model behind some vectors. A vector is Base64, with one signed byte for each dimension.
+#[derive(Clone, Serialize)]
+pub struct Embedder {
+    /// Name of the model, without its route.
+    pub model: String,
+    /// The vector of a fixed sentence, which exposes another model behind the same name.
+    pub sample: String,
+}
+
+/// The vector of a query.
+#[derive(Clone, Serialize)]
+#[allow(missing_docs, reason = "`Embedder` describes both")]
+pub struct Meaning {
+    pub embedder: Embedder,
+    pub vector: String,
+}
+
+/// A passage on its way to its vector.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Embedded {
+    id: i64,
+    /// The input for the model.
+    pub text: String,
+    /// Empty until the model has answered.
+    pub vector: String,
+}
+
+/// The progress of the vectors of a bot's files.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct Coverage {
+    /// Number of all passages.
+    pub passages: u32,
+    /// Number of passages with a vector; 0 if the request has shown another embedder.
+    pub embedded: u32,
+    /// Name of the model of the stored vectors; empty without any.
+    pub model: String,
 }
 
 impl Request {
@@ -144,12 +191,9 @@ impl Request {
                 | Self::ListKnowledge
                 | Self::DeleteKnowledge { .. }
                 | Self::SearchKnowledge { .. }
+                | Self::ListUnembedded { .. }
+                | Self::PutVectors { .. }
         )
-    }
-
-    /// Returns the request for a search, of which only the beginning counts.
-    pub fn search(query: &str) -> Self {
-        Self::SearchKnowledge { query: format!("{query:.QUERY_CHARS_MAX$}") }
     }
 }
 
@@ -207,6 +251,10 @@ pub struct Reply {
     pub size: u64,
     pub files: Vec<KnowledgeFile>,
     pub passages: Vec<Passage>,
+    pub other_passages: Vec<Passage>,
+    pub note: String,
+    pub coverage: Coverage,
+    pub unembedded: Vec<Embedded>,
 }
 
 impl Reply {
@@ -274,6 +322,10 @@ pub struct KnowledgeFile {
     passages: u32,
     updated_ms: u64,
     warning: String,
+    outdated: bool,
+    language: String,
+    #[serde(default)]
+    first_passages: Vec<Passage>,
 }
 
 /// The command's form of [`v1::KnowledgePassage`].
@@ -369,6 +421,9 @@ impl From<KnowledgeFile> for v1::KnowledgeFile {
             passage_count: it.passages,
             update_time: known_time(it.updated_ms).map(timestamp),
             warning: it.warning,
+            outdated: it.outdated,
+            language: it.language,
+            first_passages: it.first_passages.into_iter().map(Into::into).collect(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{net::SocketAddrV4, sync::Arc};
 use fleet_core::model::{Price, TokenCounts};
 use fleet_proto::{
     host::Addressee,
-    v1::{Bot, KnowledgePassage, Member},
+    v1::{Bot, Member, SearchKnowledgeResponse},
 };
 use fleet_types::{AgentId, HostPort};
 use futures::future::BoxFuture;
@@ -96,7 +96,14 @@ pub trait Backend: Send + Sync {
         &self,
         id: &AgentId,
         query: &str,
-    ) -> Result<Vec<KnowledgePassage>, Status>;
+        book_usage: &BookUsage,
+    ) -> Result<SearchKnowledgeResponse, Status>;
+
+    /// Describes the passages of a bot that lack a vector of its model; empty if there are none.
+    ///
+    /// # Errors
+    /// If the bot's files cannot be read now.
+    async fn lacking_vectors(&self, id: &AgentId) -> Result<String, Status>;
 
     /// Runs the tests of a bot on this node, if it has any.
     ///

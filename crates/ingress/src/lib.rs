@@ -19,4 +19,4 @@ pub mod models;
 mod proxy;
 pub mod webhooks;
 
-pub use backend::{Backend, Connection, KeyHolder, Outbound};
+pub use backend::{Backend, BookUsage, Connection, KeyHolder, Outbound};

@@ -2,53 +2,108 @@
 import { askFirst, button, count, element, moment, refill, section, size } from "./dom.js";
 import { form, labelled, outcomeLine, report } from "./forms.js";
 import { headline, offers, pathTo } from "./screen.js";
-import { call, explain, read } from "./server.js";
+import { Refusal, call, explain, read } from "./server.js";
 
 // A phone must send each part within the server's 10 s.
 const PART_BYTES = 256 << 10;
 const POLL_MS = 30000;
 
-/** @type {(name: string, file: File, showProgress: (share: number) => void) => Promise<void>} */
+/** @type {(passage: Api.KnowledgePassage) => HTMLElement} */
+function passage({ file, place, text }) {
+  return element("div", element("p.hint", element("bdi", file), " ", element("bdi", place)),
+    element("p.passage", { dir: "auto" }, text));
+}
+
+/** @type {(name: string, file: File, showProgress: (share: number) => void) => Promise<Api.PutKnowledgeResponse>} */
 async function upload(name, file, showProgress) {
   const request = { name, file: file.name, sizeBytes: String(file.size), requestId: crypto.randomUUID() };
-  for (let offset = 0; offset === 0 || offset < file.size; offset += PART_BYTES) {
+  for (let offset = 0; ; offset += PART_BYTES) {
     showProgress(offset / (file.size || 1));
     const bytes = new Uint8Array(await file.slice(offset, offset + PART_BYTES).arrayBuffer());
     const data = btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join(""));
-    await call("BotService/PutKnowledge", { ...request, offset: String(offset), data });
+    const stored = await call("BotService/PutKnowledge", { ...request, offset: String(offset), data });
+    if (offset + PART_BYTES >= file.size) return stored;
   }
 }
 
-/** @type {(name: string, refresh: () => Promise<void>) => HTMLElement} */
+/** @type {(stored: Api.KnowledgeFile) => HTMLElement} */
+function preview({ file, warning, passageCount, firstPassages }) {
+  return element("div.stack", element("b", `The bot knows ${file} now.`), warning && element("p.bad", warning),
+    element("p.dim", `Check how the bot reads it. These are ${firstPassages.length} of ${count(passageCount, "passage")}:`),
+    firstPassages.map(passage));
+}
+
+/** @type {(name: string, outcome: HTMLElement) => Promise<void>} Gets the vectors that the files lack. */
+function embed(name, outcome) {
+  return report(outcome, async () => {
+    refill(outcome, element("p", "Preparing the search for other words…"));
+    for (let before = Infinity; ;) {
+      const { passageCount, unembeddedCount: rest } = await call("BotService/EmbedKnowledge", { name });
+      if (rest === 0) return element("p", "The bot also finds other words now.");
+      // A model that gives other vectors each time would cost money without end.
+      if (rest >= before) throw new Refusal(409, "The files or the model keep changing. Try again.");
+      before = rest;
+      refill(outcome, element("p", `Preparing the search for other words: ${passageCount - rest} of ${passageCount}`));
+    }
+  });
+}
+
+/** @type {(name: string, refresh: () => Promise<void>) => {card: HTMLElement, showRest: (passages: number) => void}} */
 function uploadCard(name, refresh) {
   const chooser = element("input.field", { type: "file", multiple: "" });
   const outcome = outcomeLine();
-  chooser.addEventListener("change", async () => {
-    chooser.disabled = true;
-    outcome.replaceChildren();
-    for (const file of [...chooser.files ?? []]) {
-      const line = outcome.appendChild(element("p"));
-      await upload(name, file, (share) => refill(line, `Adding ${file.name}: ${Math.round(share * 100)} %`)).then(
-        () => refill(line, `The bot knows ${file.name} now.`),
-        (error) => line.replaceWith(element("p.bad", explain(error).replace(/^\w+: /, ""))),
-      );
-    }
+  const progress = outcomeLine();
+  const rest = element("div.stack", { hidden: "" });
+  /** @type {(work: () => Promise<void>) => Promise<void>} */
+  const whileLocked = async (work) => {
+    chooser.disabled = rest.hidden = true;
+    await work();
     chooser.value = "";
     chooser.disabled = false;
     await refresh();
-  });
+  };
+  chooser.addEventListener("change", () => whileLocked(async () => {
+    outcome.replaceChildren();
+    progress.replaceChildren();
+    let unembedded = 0;
+    for (const file of [...chooser.files ?? []]) {
+      const line = outcome.appendChild(element("p"));
+      await upload(name, file, (share) => refill(line, `Adding ${file.name}: ${Math.round(share * 100)} %`)).then(
+        (stored) => {
+          unembedded = stored.unembeddedCount;
+          if (stored.file) line.replaceWith(preview(stored.file));
+        },
+        (error) => line.replaceWith(element("p.bad", explain(error).replace(/^\w+: /, ""))),
+      );
+    }
+    if (unembedded > 0) await refresh().then(() => embed(name, progress));
+  }));
+  /** @type {(passages: number) => void} */
+  const showRest = (passages) => {
+    rest.hidden = passages === 0 || chooser.disabled;
+    refill(rest, element("p.bad", `The bot finds ${count(passages, "passage")} only by the exact words.`),
+      button("Continue", () => whileLocked(() => embed(name, progress))));
+  };
   const hint = "PDF, Word, Excel, CSV or text, up to 20 MB. A file replaces the one with its name. " +
     "Every guest can learn all that it says.";
-  return element("section", labelled("Add files", chooser, hint), outcome);
+  return { card: element("section", labelled("Add files", chooser, hint), outcome, progress, rest), showRest };
 }
 
 /** @type {(name: string) => HTMLElement} */
 function searchCard(name) {
-  const words = element("input.field", { type: "search", required: "", maxlength: 200 });
-  return element("section", form(labelled("See what the bot finds", words), "Search", async () => {
-    const { passages } = await call("BotService/SearchKnowledge", { name, query: words.value });
-    if (passages.length === 0) return "No file has any of these words.";
-    return passages.map((it) => element("div", element("p.hint", `${it.file} ${it.place}`), element("p", it.text)));
+  const words = element("input.field", { type: "search", required: "", maxlength: 200, dir: "auto" });
+  const field = labelled("Try a question", words, "You see what the bot finds in the files for it.");
+  return element("section", form(field, "Search", async () => {
+    const { passages, otherPassages, matchCount, warning } = await call("BotService/SearchKnowledge", { name, query: words.value });
+    const counted = matchCount > passages.length ? `The bot gets ${passages.length} of ${matchCount} matches.` : "";
+    return [
+      warning && element("p.bad", `The bot searches only by words: ${warning}.`),
+      passages.length === 0 && element("p", "No file has any of these words."),
+      otherPassages.length === 0 && counted && element("p", counted),
+      passages.map(passage),
+      otherPassages.length > 0 && element("details",
+        element("summary", "The files are short, so the bot also gets all the rest."), otherPassages.map(passage)),
+    ];
   }));
 }
 
@@ -67,17 +122,20 @@ export function knowledgeScreen(name) {
   const rows = element("ul");
   const outcome = outcomeLine();
   /** @type {(stored: Api.KnowledgeFile) => HTMLElement} */
-  const row = ({ file, sizeBytes, updateTime, warning }) => element("li.entry",
+  const row = ({ file, sizeBytes, updateTime, warning, outdated }) => element("li.entry",
     element("div", element("b", element("bdi", file)), element("p.dim", `${size(Number(sizeBytes))} · ${moment(updateTime)}`),
+      outdated && element("p.bad", "Add this file again. An earlier release may have misread it."),
       warning && element("p.bad", warning)),
     button("Remove", () => report(outcome, async () => {
       if (!await askFirst(`Remove ${file}?`, "The bot will no longer find its text.", "Remove now")) return;
       await call("BotService/DeleteKnowledge", { name, file }).then(poll);
     })));
   const poll = async () => {
-    const [{ files }, { agent }] = await Promise.all([call("BotService/ListKnowledge", { name }), read("member", name)]);
+    const [{ files, unembeddedCount }, { agent }] =
+      await Promise.all([call("BotService/ListKnowledge", { name }), read("member", name)]);
     say("", "Knowledge", `The bot searches ${count(files.length, "file")}.`);
     refill(rows, files.map(row));
+    showRest(unembeddedCount);
     list.hidden = search.hidden = files.length === 0;
     tests.hidden = !offers(agent, "tests");
     body.hidden = false;
@@ -85,6 +143,7 @@ export function knowledgeScreen(name) {
   const list = element("section", rows, outcome);
   const search = searchCard(name);
   const tests = testsCard(name);
-  const body = element("div.stack", { hidden: "" }, uploadCard(name, () => poll().catch(sayFailure)), list, search, tests);
+  const { card, showRest } = uploadCard(name, () => poll().catch(sayFailure));
+  const body = element("div.stack", { hidden: "" }, card, list, search, tests);
   return { screen: element("div.fleet", head, body), title: "Knowledge", poll, fail: sayFailure, pollMs: POLL_MS };
 }

@@ -65,9 +65,8 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
         ("INVITATION_USED", _) => "This invitation was used already. Ask for a new one.",
         ("INVITATION_EXPIRED", _) => "This invitation has expired. Ask for a new one.",
         _ if sees_nodes => return status.message().into(),
-        ("AGENT_REFUSED" | "BOT_INVALID" | "EDIT_NOT_ALLOWED", _) | ("", Code::InvalidArgument) => {
-            status.message()
-        }
+        ("AGENT_REFUSED" | "BOT_INVALID" | "EDIT_NOT_ALLOWED" | "EMBEDDING_FAILED", _)
+        | ("", Code::InvalidArgument) => status.message(),
         (_, Code::InvalidArgument) if metadata(status, "field").is_some() => status.message(),
         ("AGENT_STOPPED", _) => "The agent is stopped. Start it first.",
         ("FLEET_SUSPENDED", _) => "The operator has suspended this fleet. Ask them to resume it.",

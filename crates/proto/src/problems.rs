@@ -94,6 +94,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("TASKS_FAILED", Warning, "{} has newly failed tasks", "task list {} --state failed"),
     kind("SCHEDULE_TASK_FAILED", Warning, "the task of schedule {} has failed", "schedule get {}"),
     kind("MODEL_CALLS_FAILING", Warning, "the model calls of {} keep failing", "agent logs {}"),
+    kind("SEARCH_BY_WORDS", Warning, "{} searches only by words", "knowledge embed {}"),
     kind("WEBHOOKS_FAILING", Warning, "the webhooks of {} keep failing", "agent get {}"),
     kind("WEBHOOKS_WAITING", Warning, "stored webhooks wait for {}", "agent get {}"),
     kind("WEBHOOKS_LOST", Warning, "{} has lost stored webhooks", "agent get {}"),

@@ -545,7 +545,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain([(0, tasks::limited_schedule().1)]);
     let all = all.chain(tasks::with_queues().1.into_iter().enumerate());
     let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
-    let all = all.chain([(0, Op::EvictAgents(choice))]);
+    let all = all.chain([(0, Op::EvictAgents(choice)), (1, bots::embedding())]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
@@ -750,7 +750,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(reseal::operations())
             .chain(hosting::operations())
             .chain([routes::operation(), routes::plain_operation(), bots::operation()])
-            .chain([bots::listening(), routes::with_provider()])
+            .chain([bots::listening(), routes::with_provider(), bots::embedding()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

@@ -35,12 +35,13 @@ fn check_zone(stated: &str) -> Result<(), String> {
     }
 }
 
-fn check_transcription(stated: &str, models: &Models) -> Result<(), String> {
+/// Checks a model that a bot uses beside that of its chats.
+fn check_model(stated: &str, models: &Models, example: &str) -> Result<(), String> {
     let (name, model) = stated.split_once('/').unwrap_or_default();
     let route = name.parse::<fleet_types::RouteName>().ok().and_then(|it| models.routes.get(&it));
     let why = match route.filter(|it| it.api == ModelApi::OpenAi) {
         _ if stated.is_empty() => return Ok(()),
-        _ if model.is_empty() => "names no model: write ROUTE/MODEL, like main/gpt-transcribe",
+        _ if model.is_empty() => &format!("names no model: write ROUTE/MODEL, like {example}"),
         None => "names no route with `api: openai`: add such a route to `models`",
         Some(route) if allows_model(&route.options.allowed_models, model) => return Ok(()),
         Some(_) => "is not allowed on its route: extend `allowed_models`",
@@ -75,8 +76,14 @@ impl Api {
         let Some(bot) = &spec.bot else { return Ok(()) };
         self.check_node_rules(bot.min_rules())?;
         check_zone(&bot.time_zone).map_err(|why| bots::invalid("time_zone", why))?;
-        check_transcription(&bot.transcription, &fleet.models)
+        check_model(&bot.transcription, &fleet.models, "main/gpt-transcribe")
             .map_err(|why| bots::invalid("transcription", why))?;
+        check_model(&bot.embeddings, &fleet.models, "main/text-embedding-3-small")
+            .map_err(|why| bots::invalid("embeddings", why))?;
+        if !bot.embeddings.is_empty() && !bot.knowledge {
+            let why = format!("{:?} has no files to search: add `knowledge: true`", bot.embeddings);
+            return Err(bots::invalid("embeddings", why));
+        }
         for (name, server) in &bot.tools {
             check_server(server, &fleet.models)
                 .map_err(|why| bots::invalid(&format!("tools.{name}.route"), why))?;

@@ -16,6 +16,8 @@ use fleet_types::{AgentId, NodeId, RouteName};
 use super::problems::{called, problem};
 
 /// A node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
+///
+/// The key `fleet/agent embeddings=route/model` has the reason why a bot searches by words.
 struct Reports(BTreeMap<String, (NodeId, String)>);
 
 impl Reports {
@@ -74,6 +76,23 @@ impl Reports {
         });
         running.collect()
     }
+
+    /// Describes a running bot whose present model for embeddings does not serve its search.
+    fn search_by_words(&self, agent: &Agent) -> Option<Problem> {
+        let id = &agent.id;
+        let stated = &agent.spec.bot.as_ref()?.embeddings;
+        if stated.is_empty() || agent.desired == Desired::Stopped {
+            return None;
+        }
+        let (_, why) = self.0.get(&format!("{id} embeddings={stated}"))?;
+        let message = format!("bot {id} searches by words: {why}");
+        let action =
+            format!("mend any fault of the model, and run `fleet-cluster knowledge embed {id}`");
+        Some(Problem {
+            subject: resource::agent(id),
+            ..problem("SEARCH_BY_WORDS", message, &action)
+        })
+    }
 }
 
 /// Returns the health of each route of a fleet.
@@ -105,6 +124,7 @@ pub(crate) fn find(state: &State, meters: &Meters, caller: &Caller) -> Vec<Probl
             && state.fleet_agents(&it.name).any(needs_routes)
     };
     for fleet in state.fleets().values().filter(is_watched) {
+        found.extend(state.fleet_agents(&fleet.name).filter_map(|it| reports.search_by_words(it)));
         for name in fleet.models.routes.keys() {
             if let Some((lack, action)) = reports.lack(state, fleet, name) {
                 let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);

@@ -63,7 +63,10 @@ const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version setup setup-timeout"),
     ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
     ("Guests of a bot", "audience allow guest-messages-per-day forget-after remove-allow"),
-    ("Messages to a bot", "time-zone history-tokens transcription notice knowledge call-person"),
+    (
+        "Messages to a bot",
+        "time-zone history-tokens transcription notice knowledge embeddings call-person",
+    ),
     ("Environment and secrets", "env secret secret-env remove-env remove-secret"),
     ("Models", "model route remove-route"),
     (

@@ -28,7 +28,7 @@ use crate::{
 /// Commands for the files that a bot searches.
 #[derive(Subcommand)]
 pub enum Knowledge {
-    /// Add files, each in place of an earlier file with its name
+    /// Add files, each in place of an earlier file with its name, and show their first passages
     ///
     /// Example: `fleet-cluster knowledge add cafe/host prices.xlsx menu.pdf`
     Add {
@@ -52,6 +52,13 @@ pub enum Knowledge {
         #[arg(required = true)]
         words: Vec<String>,
     },
+    /// Get the vectors that the files lack, for a bot with `embeddings`
+    ///
+    /// `knowledge add` does this itself. Run it after an interruption, or for another model.
+    Embed {
+        /// The bot, as FLEET/AGENT
+        agent: String,
+    },
     /// Remove a file
     #[command(aliases = ["rm", "delete"])]
     Remove {
@@ -62,18 +69,52 @@ pub enum Knowledge {
     },
 }
 
+fn passage(it: &v1::KnowledgePassage) -> String {
+    format!("{} {}{}", it.file, it.place, quoted(&it.text))
+}
+
 fn show(format: Format, all: &v1::ListKnowledgeResponse) -> Result<()> {
     let row = |it: &v1::KnowledgeFile| {
+        let again =
+            if it.outdated { "add it again: an earlier release may have misread it" } else { "" };
         vec![
             it.file.clone(),
             it.size_bytes.to_string(),
             it.passage_count.to_string(),
             age(it.update_time.as_ref()),
-            it.warning.clone(),
+            format!("{again}; {}", it.warning).trim_matches([';', ' ']).into(),
         ]
     };
     let header = ["FILE", "BYTES", "PASSAGES", "AGE", "WARNING"];
-    print(format, "ListKnowledgeResponse", all, |_| columns(&header, all.files.iter().map(row)))
+    print(format, "ListKnowledgeResponse", all, |_| {
+        let mut text = columns(&header, all.files.iter().map(row));
+        let first = all.files.iter().flat_map(|it| &it.first_passages);
+        let first = Vec::from_iter(first.map(passage)).join("\n");
+        if !first.is_empty() {
+            text = format!(
+                "{}\n\nThe first passages, as the model gets them:\n{first}",
+                text.trim_end()
+            );
+        }
+        text
+    })
+}
+
+async fn embed(client: &Client, name: &str) -> Result<v1::EmbedKnowledgeResponse> {
+    let request = v1::EmbedKnowledgeRequest { name: name.into() };
+    eprintln!("asking the model for vectors");
+    let mut before = u32::MAX;
+    loop {
+        let done = call!(client, Service::embed_knowledge, request).await?;
+        let v1::EmbedKnowledgeResponse { passage_count: all, unembedded_count: rest } = done;
+        eprintln!("{} of {all} passages have a vector", all.saturating_sub(rest));
+        if rest == 0 {
+            return Ok(done);
+        }
+        // A model that gives other vectors each time would cost money without end.
+        ensure!(rest < before, "the files or the model keep changing: try again");
+        before = rest;
+    }
 }
 
 async fn send(
@@ -81,7 +122,7 @@ async fn send(
     name: &str,
     file: &str,
     bytes: &[u8],
-) -> Result<Option<v1::KnowledgeFile>, Status> {
+) -> Result<v1::PutKnowledgeResponse, Status> {
     let mut request = v1::PutKnowledgeRequest {
         name: name.into(),
         file: file.into(),
@@ -92,7 +133,7 @@ async fn send(
     let mut parts = bytes.chunks(KNOWLEDGE_PART_BYTES_MAX);
     loop {
         request.data = parts.next().unwrap_or_default().into();
-        let stored = call!(client, Service::put_knowledge, request).await?.file;
+        let stored = call!(client, Service::put_knowledge, request).await?;
         request.offset += request.data.len() as u64;
         if request.offset == request.size_bytes {
             return Ok(stored);
@@ -113,7 +154,7 @@ async fn add(client: &Client, name: &str, paths: &[PathBuf]) -> Result<v1::ListK
             "two files have the name {file}: rename one"
         );
     }
-    let mut files = Vec::new();
+    let mut all = v1::ListKnowledgeResponse::default();
     for (path, number) in paths.iter().zip(1..) {
         let file = name_of(path);
         eprintln!("adding {file} ({number} of {})", paths.len());
@@ -122,14 +163,16 @@ async fn add(client: &Client, name: &str, paths: &[PathBuf]) -> Result<v1::ListK
         File::open(path)
             .and_then(|it| it.take(KNOWLEDGE_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
             .with_context(|| format!("reading {}", path.display()))?;
-        files.extend(match send(client, name, &file, &bytes).await {
+        let stored = match send(client, name, &file, &bytes).await {
             Err(error) if reason(&error).is_some_and(|it| it == "UPLOAD_LOST") => {
                 send(client, name, &file, &bytes).await?
             }
             sent => sent?,
-        });
+        };
+        all.files.extend(stored.file);
+        all.unembedded_count = stored.unembedded_count;
     }
-    Ok(v1::ListKnowledgeResponse { files })
+    Ok(all)
 }
 
 /// Carries out `knowledge`.
@@ -138,11 +181,29 @@ pub async fn run(global: &Global, command: Knowledge) -> Result<ExitCode> {
     let format = global.output;
     match command {
         Knowledge::Add { agent, files } => {
-            show(format, &add(client, &parse_agent(&agent)?.1, &files).await?)
+            let name = parse_agent(&agent)?.1;
+            let mut all = add(client, &name, &files).await?;
+            let mut embedded = Ok(());
+            if all.unembedded_count > 0 {
+                embedded = embed(client, &name).await.map(|_| all.unembedded_count = 0);
+            }
+            show(format, &all)?;
+            embedded.inspect_err(|_| {
+                eprintln!("the files are found by words; `knowledge embed {agent}` continues");
+            })
+        }
+        Knowledge::Embed { agent } => {
+            let done = embed(client, &parse_agent(&agent)?.1).await?;
+            print(format, "EmbedKnowledgeResponse", &done, |_| "each passage has a vector".into())
         }
         Knowledge::List { agent } => {
             let request = v1::ListKnowledgeRequest { name: parse_agent(&agent)?.1 };
-            show(format, &call!(client, Service::list_knowledge, request).await?)
+            let all = call!(client, Service::list_knowledge, request).await?;
+            if all.unembedded_count > 0 {
+                let count = all.unembedded_count;
+                eprintln!("{count} passages lack a vector: run `knowledge embed {agent}`");
+            }
+            show(format, &all)
         }
         Knowledge::Search { agent, words } => {
             let request =
@@ -151,10 +212,12 @@ pub async fn run(global: &Global, command: Knowledge) -> Result<ExitCode> {
             if found.passages.is_empty() {
                 eprintln!("no file has any of these words");
             }
-            let passage =
-                |it: &v1::KnowledgePassage| format!("{} {}{}", it.file, it.place, quoted(&it.text));
+            if !found.warning.is_empty() {
+                eprintln!("warning: the bot searches by words: {}", found.warning);
+            }
             print(format, "SearchKnowledgeResponse", &found, |_| {
-                Vec::from_iter(found.passages.iter().map(passage)).join("\n")
+                let all = found.passages.iter().chain(&found.other_passages).map(passage);
+                Vec::from_iter(all.chain([found.note.clone()])).join("\n")
             })
         }
         Knowledge::Remove { agent, file } => {

@@ -99,6 +99,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("BotService/ListKnowledge", OWN, Named),
     ("BotService/DeleteKnowledge", OWN, Named),
     ("BotService/SearchKnowledge", OWN, Named),
+    ("BotService/EmbedKnowledge", OWN, Named),
     ("BotService/TestBot", OWN, Named),
     ("ConversationService/BlockGuest", OWN, Named),
     ("ConversationService/UnblockGuest", OWN, Named),
@@ -183,7 +184,8 @@ const FURTHER: &[(&str, Right)] = &[
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 16] = [
+const OPENING: [&str; 17] = [
+    "EmbedKnowledge",
     "PutKnowledge",
     "DeleteKnowledge",
     "TestBot",
@@ -207,7 +209,8 @@ const OPENING: [&str; 16] = [
 pub(super) const VISITING: [&str; 2] = ["SendMessage", "TailAgentLogs"];
 
 /// Methods that an open page repeats. Their calls share entries as those of [`VISITING`] do.
-pub(super) const REPEATED: [&str; 7] = [
+pub(super) const REPEATED: [&str; 8] = [
+    "EmbedKnowledge",
     "GetConversationFile",
     "SayInConversation",
     "PutKnowledge",

@@ -81,6 +81,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.BotService/ListKnowledge", Operators, CalledNode),
     row("/fleet.v1.BotService/DeleteKnowledge", Operators, CalledNode),
     row("/fleet.v1.BotService/SearchKnowledge", Operators, CalledNode),
+    row("/fleet.v1.BotService/EmbedKnowledge", Operators, CalledNode),
     row("/fleet.v1.BotService/TestBot", Operators, CalledNode),
     row("/fleet.v1.AgentService/CreateAgent", Operators, Leader),
     row("/fleet.v1.AgentService/ExplainAgent", Operators, Leader),

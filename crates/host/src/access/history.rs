@@ -267,7 +267,13 @@ impl Call {
         let _awake = self.host.reach(&self.id).await?;
         let reply = timeout(CHANGE_TIMEOUT, self.read(spec, request)).await;
         let reply = reply.map_err(|_| self.timed_out(CHANGE_TIMEOUT))??;
-        if !reply.files.is_empty() || matches!(request, Request::DeleteKnowledge { .. }) {
+        let is_complete = match request {
+            Request::DeleteKnowledge { .. } => true,
+            Request::PutKnowledge { .. } => !reply.files.is_empty(),
+            // Lost vectors can be made again, so only the last of them wait for the copy.
+            _ => reply.coverage.embedded == reply.coverage.passages,
+        };
+        if is_complete {
             self.await_copy().await?;
         }
         Ok(reply)

@@ -19,6 +19,7 @@ use fleet_proto::{
     v1::model_route::Api,
 };
 use fleet_types::{AgentId, limits::MODEL_CALLS_MAX};
+use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
@@ -31,6 +32,7 @@ use super::{
     budgets::{Budgets, Permit},
     buffer::Buffers,
     counters::Counters,
+    embeddings::ForSearch,
     failures::Failures,
     fallback::Admitted,
     formats::{self, Call, Kind},
@@ -39,6 +41,7 @@ use super::{
     history::History,
     plain::{self, LogLine},
     request::Facts,
+    search_warnings::SearchWarnings,
     shutdowns::Shutdowns,
     target::{Target, transcription_of},
     tools::{self, Catalogs},
@@ -71,6 +74,8 @@ pub struct Entry {
     pub(super) budgets: Arc<Budgets>,
     pub(super) gateway_trials: GatewayTrials,
     pub(super) shutdowns: Shutdowns,
+    /// The bots whose model for embeddings does not serve their search.
+    pub search_warnings: SearchWarnings,
     buffers: Buffers,
     open_calls: Arc<Mutex<BTreeMap<AgentId, usize>>>,
 }
@@ -179,6 +184,7 @@ impl Entry {
             failures: Arc::new(Failures::new(routes.subscribe(), data.join("failed-calls"))),
             gateway_trials: GatewayTrials::default(),
             shutdowns: Shutdowns::default(),
+            search_warnings: SearchWarnings::default(),
             buffers: Buffers::new(),
             routes,
             counters,
@@ -264,6 +270,19 @@ impl Entry {
             let request = self.buffers.read(&agent.fleet, body).await?;
             return Box::pin(self.answer_tools(agent, head, &request)).await;
         }
+        let body = Box::pin(self.buffers.read(&agent.fleet, body));
+        let response = self.call_model(agent, head, body, &open.book_usage).await?;
+        Ok(open.hold(response))
+    }
+
+    /// Passes a call on for an agent. Reads the body only once the route is known.
+    pub(super) async fn call_model(
+        &self,
+        agent: &AgentId,
+        head: &Parts,
+        body: BoxFuture<'_, Result<Bytes, Refusal>>,
+        book_usage: &BookUsage,
+    ) -> Result<Response<Body>, Refusal> {
         let parts = head.uri.path().strip_prefix("/models/").and_then(|rest| rest.split_once('/'));
         let (name, path) =
             parts.ok_or_else(|| not_found("call /models/ROUTE/ and the provider's path".into()))?;
@@ -283,11 +302,12 @@ impl Entry {
             )));
         };
         called.subject.is_conversation = call.kind == Kind::Conversation;
+        called.subject.is_for_search = head.extensions.get::<ForSearch>().is_some();
         let bot = fleet.and_then(|it| it.bots.get(agent.agent.as_str()));
         let transcribing = fleet.filter(|_| bot.is_some() && call.path.ends_with("transcriptions"));
         called.subject.transcriber = transcribing.map(|it| transcription_of(it, agent).to_owned());
         let history_tokens = bot.filter(|_| called.subject.is_conversation);
-        let whole: Bytes = self.buffers.read(&agent.fleet, body).await?;
+        let whole: Bytes = body.await?;
         // These bytes keep the memory reserved for their shorter copies.
         let _reserved = history_tokens.map(|_| whole.clone());
         let body = limited(&whole, *history_tokens.unwrap_or(&0))?.unwrap_or(whole);
@@ -299,7 +319,7 @@ impl Entry {
         let permit: Option<Arc<Permit>> = match call.kind {
             Kind::Free => None,
             _ => {
-                let admitted = self.budgets.admit(agent, &facts, &names, &open.book_usage).await;
+                let admitted = self.budgets.admit(agent, &facts, &names, book_usage).await;
                 Some(admitted.inspect_err(|refusal| {
                     if refusal.status == StatusCode::BAD_REQUEST {
                         self.failures.note_refusal(&targets[0].subject, refusal.code);
@@ -313,11 +333,10 @@ impl Entry {
             });
         }
         let mut admitted = Admitted { head, call, facts, body, permit, is_repeat: false };
-        let response = match history_tokens {
+        Ok(match history_tokens {
             Some(_) => admitted.pass_turn(self, &targets).await,
             None => admitted.pass(self, &targets).await.unwrap_or_else(|failed| *failed.response),
-        };
-        Ok(open.hold(response))
+        })
     }
 
     /// Answers a request to a plain route. `rest` is the route's name with the path behind it.

@@ -17,6 +17,7 @@
 //! - `guest_share.rs` says whether a guest of a bot has used too much.
 //! - `plain.rs` serves the routes to other APIs, below `/routes/`.
 //! - `tools/` carries out the tools of bots, at `/bot/mcp`.
+//! - `embeddings.rs` gets vectors for their searches, whose faults `search_warnings.rs` reports.
 //! - `service.rs` receives the routes from the leader.
 //! - `trial.rs` tries a key and a model with a short call of its own.
 //! - `gateway_trial.rs` then lets a bot take two turns.
@@ -29,6 +30,7 @@ mod attempt;
 mod budgets;
 mod buffer;
 mod counters;
+mod embeddings;
 mod entry;
 mod estimate;
 mod failures;
@@ -46,6 +48,7 @@ mod plain;
 mod reached;
 mod request;
 mod scanner;
+mod search_warnings;
 mod service;
 mod shutdowns;
 mod target;

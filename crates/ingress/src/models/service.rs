@@ -49,9 +49,13 @@ impl ModelEntryService for Entry {
             tokio::task::spawn_blocking(forget).await.map_err(std::io::Error::other)??;
         }
         let problem = self.problem.lock().expect("no holder panics").clone();
+        let mut failing_routes = self.failures.failing();
+        let routes = self.routes.borrow().clone().unwrap_or_default();
+        self.search_warnings.check_new_bots(&self.backend, &routes);
+        failing_routes.extend(self.search_warnings.reports());
         Ok(Response::new(ReadCountersResponse {
             problem,
-            failing_routes: self.failures.failing(),
+            failing_routes,
             shutdown_dates: self.shutdowns.dates(),
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)

@@ -66,6 +66,7 @@ impl<'a> Target<'a> {
             model: String::new(),
             is_conversation: false,
             transcriber: None,
+            is_for_search: false,
             is_fallback: false,
             replaces_model: false,
         };
@@ -99,6 +100,7 @@ impl<'a> Target<'a> {
                 next.subject.is_fallback = true;
                 next.subject.is_conversation = own.is_conversation;
                 next.subject.transcriber.clone_from(&own.transcriber);
+                next.subject.is_for_search = own.is_for_search;
                 next.subject.replaces_model = name == own.route;
                 all.push(next);
             }

@@ -51,6 +51,8 @@ pub(crate) struct BotEntry {
     #[serde(skip_serializing_if = "is_default")]
     knowledge: bool,
     #[serde(skip_serializing_if = "is_default")]
+    embeddings: String,
+    #[serde(skip_serializing_if = "is_default")]
     call_person: bool,
     #[serde(skip_serializing_if = "is_default")]
     notice: String,
@@ -297,6 +299,7 @@ impl BotEntry {
             time_zone: self.time_zone.clone(),
             history_tokens: self.history_tokens,
             transcription: self.transcription.clone(),
+            embeddings: self.embeddings.clone(),
             tools: self.tools.clone().into_iter().map(server).collect(),
             knowledge: self.knowledge,
             call_person: self.call_person,
@@ -335,6 +338,7 @@ impl From<Bot> for BotEntry {
             time_zone: bot.time_zone,
             history_tokens: bot.history_tokens,
             transcription: bot.transcription,
+            embeddings: bot.embeddings,
             tools: bot.tools.into_iter().map(server).collect(),
             knowledge: bot.knowledge,
             call_person: bot.call_person,

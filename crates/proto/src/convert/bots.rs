@@ -140,6 +140,7 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         time_zone: bot.time_zone.clone(),
         history_tokens: bot.history_tokens,
         transcription: bot.transcription.clone(),
+        embeddings: bot.embeddings.clone(),
         tools: bot.tools.iter().map(bot_tools::server).collect(),
         knowledge: bot.knowledge,
         call_person: bot.call_person,
@@ -290,6 +291,7 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         time_zone: parse_word("time_zone", &bot.time_zone)?,
         history_tokens,
         transcription: parse_word("transcription", &bot.transcription)?,
+        embeddings: parse_word("embeddings", &bot.embeddings)?,
         channels: channels.collect::<Result<_, _>>()?,
     })
 }

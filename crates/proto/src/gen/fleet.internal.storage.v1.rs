@@ -2336,6 +2336,9 @@ pub struct Bot {
     /// The questions of each trial.
     #[prost(message, repeated, tag = "16")]
     pub tests: ::prost::alloc::vec::Vec<BotTest>,
+    /// As "route/model". Since rules 13.
+    #[prost(string, tag = "17")]
+    pub embeddings: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Bot {
     const NAME: &'static str = "Bot";

@@ -2501,6 +2501,10 @@ pub struct Bot {
     /// Questions that the bot must answer rightly after each change, at most 16.
     #[prost(message, repeated, tag = "16")]
     pub tests: ::prost::alloc::vec::Vec<BotTest>,
+    /// Model with which the search of `knowledge` also finds other words, as "{route}/{model}". The
+    /// route must have the format OPENAI. BotService.EmbedKnowledge prepares the files.
+    #[prost(string, tag = "17")]
+    pub embeddings: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Bot`.
 pub mod bot {
@@ -30315,7 +30319,7 @@ pub mod secret_service_server {
     }
 }
 /// A file whose text a bot can search.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct KnowledgeFile {
     /// Name of the file.
@@ -30333,6 +30337,15 @@ pub struct KnowledgeFile {
     /// The parts of the file that the bot cannot read, in words; empty if there are none.
     #[prost(string, tag = "5")]
     pub warning: ::prost::alloc::string::String,
+    /// True if an earlier release has read the file, and may have misread it. Add the file again.
+    #[prost(bool, tag = "6")]
+    pub outdated: bool,
+    /// English name of the file's language, like "German"; empty if it is in doubt.
+    #[prost(string, tag = "7")]
+    pub language: ::prost::alloc::string::String,
+    /// The first passages, as the model gets them. Only PutKnowledge returns them.
+    #[prost(message, repeated, tag = "8")]
+    pub first_passages: ::prost::alloc::vec::Vec<KnowledgePassage>,
 }
 impl ::prost::Name for KnowledgeFile {
     const NAME: &'static str = "KnowledgeFile";
@@ -30402,12 +30415,15 @@ impl ::prost::Name for PutKnowledgeRequest {
     }
 }
 /// Response of BotService.PutKnowledge.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct PutKnowledgeResponse {
     /// The stored file; absent before the last part.
     #[prost(message, optional, tag = "1")]
     pub file: ::core::option::Option<KnowledgeFile>,
+    /// Passages of all files that wait for EmbedKnowledge; 0 for a bot without `embeddings`.
+    #[prost(uint32, tag = "2")]
+    pub unembedded_count: u32,
 }
 impl ::prost::Name for PutKnowledgeResponse {
     const NAME: &'static str = "PutKnowledgeResponse";
@@ -30444,6 +30460,9 @@ pub struct ListKnowledgeResponse {
     /// All files, sorted by name.
     #[prost(message, repeated, tag = "1")]
     pub files: ::prost::alloc::vec::Vec<KnowledgeFile>,
+    /// Passages that wait for EmbedKnowledge; 0 for a bot without `embeddings`.
+    #[prost(uint32, tag = "2")]
+    pub unembedded_count: u32,
 }
 impl ::prost::Name for ListKnowledgeResponse {
     const NAME: &'static str = "ListKnowledgeResponse";
@@ -30522,6 +30541,18 @@ pub struct SearchKnowledgeResponse {
     /// The best passages first.
     #[prost(message, repeated, tag = "1")]
     pub passages: ::prost::alloc::vec::Vec<KnowledgePassage>,
+    /// Number of passages that match, of which `passages` has the best.
+    #[prost(uint32, tag = "2")]
+    pub match_count: u32,
+    /// All further passages, if the whole text of the files fits into one result.
+    #[prost(message, repeated, tag = "3")]
+    pub other_passages: ::prost::alloc::vec::Vec<KnowledgePassage>,
+    /// The text that the model reads after the passages. It names the files, and tells of a cut list.
+    #[prost(string, tag = "4")]
+    pub note: ::prost::alloc::string::String,
+    /// The reason why `Bot.embeddings` has not served all of this search, in words; usually empty.
+    #[prost(string, tag = "5")]
+    pub warning: ::prost::alloc::string::String,
 }
 impl ::prost::Name for SearchKnowledgeResponse {
     const NAME: &'static str = "SearchKnowledgeResponse";
@@ -30531,6 +30562,45 @@ impl ::prost::Name for SearchKnowledgeResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.SearchKnowledgeResponse".into()
+    }
+}
+/// Request for BotService.EmbedKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EmbedKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EmbedKnowledgeRequest {
+    const NAME: &'static str = "EmbedKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EmbedKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EmbedKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.EmbedKnowledge.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct EmbedKnowledgeResponse {
+    /// Number of passages in all files.
+    #[prost(uint32, tag = "1")]
+    pub passage_count: u32,
+    /// Number of those that still lack a vector.
+    #[prost(uint32, tag = "2")]
+    pub unembedded_count: u32,
+}
+impl ::prost::Name for EmbedKnowledgeResponse {
+    const NAME: &'static str = "EmbedKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.EmbedKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.EmbedKnowledgeResponse".into()
     }
 }
 /// Request for BotService.TestBot.
@@ -30800,6 +30870,35 @@ pub mod bot_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Gets vectors for some passages that lack one, from the model in `Bot.embeddings`.
+        ///
+        /// Repeat the call until `unembedded_count` is 0. Only that last call waits for the copy of HOME.
+        /// Fails with the reason EMBEDDING_FAILED if the model gives no vector; earlier vectors then stay.
+        pub async fn embed_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EmbedKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EmbedKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/EmbedKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "EmbedKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
         /// Asks each question of `Bot.tests` in a new conversation. No tool that writes is called.
         pub async fn test_bot(
             &mut self,
@@ -30875,6 +30974,17 @@ pub mod bot_service_server {
             request: tonic::Request<super::SearchKnowledgeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SearchKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Gets vectors for some passages that lack one, from the model in `Bot.embeddings`.
+        ///
+        /// Repeat the call until `unembedded_count` is 0. Only that last call waits for the copy of HOME.
+        /// Fails with the reason EMBEDDING_FAILED if the model gives no vector; earlier vectors then stay.
+        async fn embed_knowledge(
+            &self,
+            request: tonic::Request<super::EmbedKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EmbedKnowledgeResponse>,
             tonic::Status,
         >;
         /// Asks each question of `Bot.tests` in a new conversation. No tool that writes is called.
@@ -31129,6 +31239,51 @@ pub mod bot_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SearchKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/EmbedKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct EmbedKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::EmbedKnowledgeRequest>
+                    for EmbedKnowledgeSvc<T> {
+                        type Response = super::EmbedKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EmbedKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::embed_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EmbedKnowledgeSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -33359,6 +33514,8 @@ crate::codec::messages_of_calls!(
     DrainNodeResponse,
     EditBotRequest,
     EditBotResponse,
+    EmbedKnowledgeRequest,
+    EmbedKnowledgeResponse,
     EndCertificatesRequest,
     EndCertificatesResponse,
     EraseGuestRequest,

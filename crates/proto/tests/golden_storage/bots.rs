@@ -60,6 +60,14 @@ pub fn listening() -> Operation {
     Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
 }
 
+/// Creates a bot with the setting of rules 13.
+pub fn embedding() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    draft.spec.bot.as_mut().unwrap().embeddings = "main/vectors".into();
+    let admission = Admission::Unchecked;
+    Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
+}
+
 /// Creates a bot with tools and tests.
 pub fn supporting() -> Operation {
     let mut draft = draft(Audience::Everyone);

@@ -4,6 +4,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_definition::history::{Reply, Request as Order};
 use fleet_proto::{
     error::invalid_field,
+    resource,
     v1::{self, bot_service_client::BotServiceClient as Client, bot_service_server::BotService},
 };
 use fleet_types::{
@@ -11,12 +12,13 @@ use fleet_types::{
     letters::steers_terminal,
     limits::{KNOWLEDGE_FILE_BYTES_MAX, KNOWLEDGE_PART_BYTES_MAX},
 };
-use futures::FutureExt;
-use tonic::{Request, Response, Status};
+use futures::{FutureExt, future::BoxFuture};
+use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{
     Agents, Answering,
     conversations::{Answer, converted},
+    embeddings::without_turn,
     forwarded, repeatable, request_id,
 };
 
@@ -70,6 +72,29 @@ fn parse_part(asked: &v1::PutKnowledgeRequest) -> Result<Order, Status> {
     })
 }
 
+impl Agents {
+    /// Answers a request with `here`, or forwards it to the bot's node.
+    async fn at_node<'a, Q: Clone + Send + Sync, R: Send + 'a>(
+        &'a self,
+        name: &str,
+        request: &'a Request<Q>,
+        here: &'a (impl Fn(AgentId) -> BoxFuture<'a, Result<R, Status>> + Sync),
+        forward: &'a (impl Fn(Channel, Request<Q>) -> BoxFuture<'a, Answer<R>> + Sync),
+    ) -> Answer<R> {
+        let ask = |id: AgentId, answering: Answering| {
+            let answer = async move {
+                let Answering::There(_, place) = answering else {
+                    return here(id).await.map(Response::new);
+                };
+                let link = self.routes.link(NodeId(place.node_id), &place.api_address)?;
+                forward(link, forwarded(request.get_ref().clone())).await.map_err(repeatable)
+            };
+            answer.boxed()
+        };
+        self.reach(name, request.metadata(), ask).await
+    }
+}
+
 #[fleet_proto::service]
 impl BotService for Agents {
     async fn put_knowledge(
@@ -78,8 +103,14 @@ impl BotService for Agents {
     ) -> Answer<v1::PutKnowledgeResponse> {
         let asked = request.get_ref();
         let order = parse_part(asked)?;
-        let convert =
-            |reply: Reply| Ok(v1::PutKnowledgeResponse { file: converted(reply.files).pop() });
+        let id = resource::parse_agent("name", &asked.name)?;
+        let convert = |reply: Reply| {
+            let Some(file) = converted(reply.files).pop() else {
+                return Ok(v1::PutKnowledgeResponse::default());
+            };
+            let unembedded_count = self.embeddings_of(&id).map_or(0, |it| it.note(&reply.coverage));
+            Ok(v1::PutKnowledgeResponse { file: Some(file), unembedded_count })
+        };
         let forward = |link, it| async { Client::new(link).put_knowledge(it).await };
         self.ask_history(&asked.name, &request, order, convert, forward).await
     }
@@ -90,8 +121,11 @@ impl BotService for Agents {
     ) -> Answer<v1::ListKnowledgeResponse> {
         let asked = request.get_ref();
         let order = Order::ListKnowledge;
-        let convert =
-            |reply: Reply| Ok(v1::ListKnowledgeResponse { files: converted(reply.files) });
+        let id = resource::parse_agent("name", &asked.name)?;
+        let convert = |Reply { files, coverage, .. }| {
+            let unembedded_count = self.embeddings_of(&id).map_or(0, |it| it.lacking(&coverage));
+            Ok(v1::ListKnowledgeResponse { files: converted(files), unembedded_count })
+        };
         let forward = |link, it| async { Client::new(link).list_knowledge(it).await };
         self.ask_history(&asked.name, &request, order, convert, forward).await
     }
@@ -102,7 +136,13 @@ impl BotService for Agents {
     ) -> Answer<v1::DeleteKnowledgeResponse> {
         let asked = request.get_ref();
         let order = Order::DeleteKnowledge { file: parse_file(&asked.file)? };
-        let convert = |reply: Reply| Ok(v1::DeleteKnowledgeResponse { existed: reply.erased > 0 });
+        let id = resource::parse_agent("name", &asked.name)?;
+        let convert = |reply: Reply| {
+            if let Some(embeddings) = self.embeddings_of(&id) {
+                embeddings.note(&reply.coverage);
+            }
+            Ok(v1::DeleteKnowledgeResponse { existed: reply.erased > 0 })
+        };
         let forward = |link, it| async { Client::new(link).delete_knowledge(it).await };
         self.ask_history(&asked.name, &request, order, convert, forward).await
     }
@@ -112,26 +152,28 @@ impl BotService for Agents {
         request: Request<v1::SearchKnowledgeRequest>,
     ) -> Answer<v1::SearchKnowledgeResponse> {
         let asked = request.get_ref();
-        let order = Order::search(&asked.query);
-        let convert =
-            |reply: Reply| Ok(v1::SearchKnowledgeResponse { passages: converted(reply.passages) });
-        let forward = |link, it| async { Client::new(link).search_knowledge(it).await };
-        self.ask_history(&asked.name, &request, order, convert, forward).await
+        let search = |id: AgentId| {
+            async move { self.search_here(&id, &asked.query, &without_turn()).await }.boxed()
+        };
+        let forward = |link, it| async { Client::new(link).search_knowledge(it).await }.boxed();
+        self.at_node(&asked.name, &request, &search, &forward).await
+    }
+
+    async fn embed_knowledge(
+        &self,
+        request: Request<v1::EmbedKnowledgeRequest>,
+    ) -> Answer<v1::EmbedKnowledgeResponse> {
+        let embed = |id: AgentId| async move { self.embed_here(&id).await }.boxed();
+        let forward = |link, it| async { Client::new(link).embed_knowledge(it).await }.boxed();
+        self.at_node(&request.get_ref().name, &request, &embed, &forward).await
     }
 
     async fn test_bot(&self, request: Request<v1::TestBotRequest>) -> Answer<v1::TestBotResponse> {
-        let asked = request.get_ref();
-        let test = |id: AgentId, answering: Answering| {
-            let tested = async move {
-                let Answering::There(_, place) = answering else {
-                    let results = self.host.test_bot(&id).await?;
-                    return Ok(Response::new(v1::TestBotResponse { results }));
-                };
-                let link = self.routes.link(NodeId(place.node_id), &place.api_address)?;
-                Client::new(link).test_bot(forwarded(asked.clone())).await.map_err(repeatable)
-            };
-            tested.boxed()
+        let test = |id: AgentId| {
+            async move { Ok(v1::TestBotResponse { results: self.host.test_bot(&id).await? }) }
+                .boxed()
         };
-        self.reach(&asked.name, request.metadata(), test).await
+        let forward = |link, it| async { Client::new(link).test_bot(it).await }.boxed();
+        self.at_node(&request.get_ref().name, &request, &test, &forward).await
     }
 }

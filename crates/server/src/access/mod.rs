@@ -11,7 +11,7 @@
 //!
 //! `chat.rs` decides about the repeats of messages.
 //! `open.rs` does the same for the daemon itself, which passes on webhooks and calls to models.
-//! `bots.rs` is `BotService`.
+//! `bots.rs` is `BotService`, and `embeddings.rs` adds the vectors to its searches.
 //! `conversations.rs` is `ConversationService`, and `activity.rs` counts guests and messages.
 //!
 //! This folder imports no other folder.
@@ -20,11 +20,16 @@ mod activity;
 mod bots;
 mod chat;
 mod conversations;
+mod embeddings;
 mod local;
 mod open;
 mod route;
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 
 use fleet_control::auth::{
     caller::Caller,
@@ -32,6 +37,7 @@ use fleet_control::auth::{
 };
 use fleet_core::model::GrantRole;
 use fleet_host::Answers;
+use fleet_ingress::models::Entry;
 use fleet_proto::{
     error::{invalid_field, is_outcome_unknown, reason, status},
     host::route_service_server::RouteServiceServer,
@@ -75,6 +81,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct Agents {
     host: Arc<dyn LocalHost>,
     routes: Arc<Routes>,
+    /// The entry for models, which in turn holds this value.
+    entry: Arc<OnceLock<Weak<Entry>>>,
 }
 
 /// The node that answers a call.
@@ -144,7 +152,12 @@ fn requests<T: Send + 'static>(
 impl Agents {
     /// Reaches agents through the host of this node and through `routes`.
     pub fn new(host: Arc<dyn LocalHost>, routes: Arc<Routes>) -> Self {
-        Self { host, routes }
+        Self { host, routes, entry: Arc::default() }
+    }
+
+    /// Names the entry through which searches reach their models.
+    pub fn use_entry(&self, entry: &Arc<Entry>) {
+        self.entry.get_or_init(|| Arc::downgrade(entry));
     }
 
     /// Returns the node that answers a call, and the place of the agent unless another node has

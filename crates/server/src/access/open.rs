@@ -5,13 +5,13 @@ use std::net::SocketAddrV4;
 use fleet_control::auth::gate::ROUTE_HEADER;
 use fleet_definition::history;
 use fleet_host::bot_tests;
-use fleet_ingress::{Backend, Connection, KeyHolder, Outbound};
+use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound};
 use fleet_proto::{
     host::Addressee,
     resource,
     v1::{
-        Bot, ConnectionStart, KnowledgePassage, Member, OpenConnectionRequest, SendMessageRequest,
-        access_service_client::AccessServiceClient, open_connection_request,
+        Bot, ConnectionStart, Member, OpenConnectionRequest, SearchKnowledgeResponse,
+        SendMessageRequest, access_service_client::AccessServiceClient, open_connection_request,
         open_connection_response, send_message_response,
     },
 };
@@ -118,9 +118,14 @@ impl Backend for Agents {
         &self,
         id: &AgentId,
         query: &str,
-    ) -> Result<Vec<KnowledgePassage>, Status> {
-        let reply = self.host.ask_history(id, &history::Request::search(query)).await?;
-        Ok(super::conversations::converted(reply.passages))
+        book_usage: &BookUsage,
+    ) -> Result<SearchKnowledgeResponse, Status> {
+        self.search_here(id, query, book_usage).await
+    }
+
+    async fn lacking_vectors(&self, id: &AgentId) -> Result<String, Status> {
+        let reply = self.host.ask_history(id, &history::Request::ListKnowledge).await?;
+        Ok(self.embeddings_of(id).map(|it| it.describe(&reply.coverage)).unwrap_or_default())
     }
 
     async fn pass_tests(&self, id: &AgentId) -> Result<(), Status> {

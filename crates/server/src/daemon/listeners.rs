@@ -172,6 +172,7 @@ impl Daemon {
         let agents = Agents::new(services.host.clone(), routes.clone());
         let backend: Arc<dyn Backend> = Arc::new(agents.clone());
         let entry = Arc::new(Entry::new(backend.clone(), self.data.path()));
+        agents.use_entry(&entry);
         let mut peer: RoutesBuilder = std::mem::take(&mut services.peer);
         peer.add_service(
             ModelEntryServiceServer::from_arc(entry.clone())

@@ -71,6 +71,9 @@ pub struct BotOptions {
     /// Let the bot search the files of `knowledge add`
     #[arg(long, value_name = "BOOL")]
     knowledge: Option<bool>,
+    /// Model with which that search also finds other words; '' for none
+    #[arg(long, value_name = "ROUTE/MODEL")]
+    embeddings: Option<String>,
     /// Let the bot call its owner into a conversation
     #[arg(long, value_name = "BOOL")]
     call_person: Option<bool>,
@@ -180,6 +183,7 @@ impl BotOptions {
         bot.apology = self.apology.unwrap_or(bot.apology);
         bot.allow.extend(self.allow);
         bot.knowledge = self.knowledge.unwrap_or(bot.knowledge);
+        bot.embeddings = self.embeddings.unwrap_or(bot.embeddings);
         bot.call_person = self.call_person.unwrap_or(bot.call_person);
         bot.notice = self.notice.unwrap_or(bot.notice);
         bot.time_zone = self.time_zone.unwrap_or(bot.time_zone);
@@ -238,6 +242,7 @@ pub fn lines(bot: &Bot) -> String {
         ("apology", beginning(bot.apology_in_force())),
         ("time_zone", bot.time_zone.clone()),
         ("transcription", bot.transcription.clone()),
+        ("embeddings", bot.embeddings.clone()),
         ("notice", beginning(&bot.notice)),
         ("tools", Vec::from_iter(bot.node_tools()).join(", ")),
     ];

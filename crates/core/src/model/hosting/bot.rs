@@ -6,7 +6,7 @@ use fleet_types::{RouteName, SecretName};
 
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_BOTS, RULES_OF_GUESTS, RULES_OF_SUPPORT},
+    rules::{RULES_OF_BOTS, RULES_OF_EMBEDDINGS, RULES_OF_GUESTS, RULES_OF_SUPPORT},
 };
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
@@ -38,6 +38,8 @@ pub struct Bot {
     pub tools: Vec<(String, BotTools)>,
     /// True if the bot searches its files.
     pub knowledge: bool,
+    /// Model for the vectors of those files, as `route/model`; empty for none.
+    pub embeddings: String,
     /// True if the bot can call its owner.
     pub call_person: bool,
     /// The first text for each guest; empty for none.
@@ -110,6 +112,9 @@ pub struct BotChannel {
 impl Bot {
     /// Returns the first version of the rules that stores these settings.
     pub fn min_rules(&self) -> u32 {
+        if !self.embeddings.is_empty() {
+            return RULES_OF_EMBEDDINGS;
+        }
         let is_new = |(name, it): &(String, BotChannel)| {
             name == "web"
                 || it.app_secret.is_some()

@@ -65,6 +65,9 @@ pub(super) struct Subject {
     pub(super) is_conversation: bool,
     /// The key `transcription` of a bot that transcribes; none for all other calls.
     pub(super) transcriber: Option<String>,
+    /// True for the vectors of a bot's search. Such calls join no run, because the bot serves on
+    /// without them, and a run would take its changes back.
+    pub(super) is_for_search: bool,
     /// True for a fallback.
     pub(super) is_fallback: bool,
     /// True for a fallback on the called route, whose success says nothing about the agent's model.
@@ -198,6 +201,9 @@ impl Failures {
 
     /// Ends the runs that a good call disproves.
     pub(super) fn note_success(&self, subject: &Subject) {
+        if subject.is_for_search {
+            return;
+        }
         if let Some(runs) = self.runs().get_mut(&subject.key()) {
             runs.remove(&Scope::Route);
             runs.remove(&subject.model_scope());
@@ -209,6 +215,9 @@ impl Failures {
 
     /// Notes a failed attempt.
     pub(super) fn note_fault(&self, subject: &Subject, fault: &Fault) {
+        if subject.is_for_search {
+            return;
+        }
         let is_of_agent: bool = match fault.cause {
             Cause::Model => !subject.is_fallback,
             cause => cause.is_in_request(),
@@ -276,6 +285,9 @@ impl Failures {
     ///
     /// The route gets no pause, so that one overlong prompt sends no other call to the fallback.
     pub(super) fn blame_route(&self, subject: &Subject) {
+        if subject.is_for_search {
+            return;
+        }
         if let Some(runs) = self.runs().get_mut(&subject.key()) {
             runs.remove(&subject.agent_scope());
             if let Some(run) = runs.get_mut(&Scope::Route) {
@@ -286,6 +298,9 @@ impl Failures {
 
     /// Notes a request that the node has refused, which says nothing about the provider.
     pub(super) fn note_refusal(&self, subject: &Subject, why: &str) {
+        if subject.is_for_search {
+            return;
+        }
         let mut all: MutexGuard<'_, Runs> = self.runs();
         let runs: &mut BTreeMap<Scope, Run> = all.entry(subject.key()).or_default();
         let run: &mut Run =

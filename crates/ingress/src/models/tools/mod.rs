@@ -124,17 +124,17 @@ impl Entry {
     }
 
     async fn search(&self, call: &Call<'_>) -> Result<Value, String> {
+        const FAILED: &str = "The files cannot be searched now. Do not guess.";
         let query = call.arguments["query"].as_str().ok_or("State the argument `query`.")?;
-        let found = self.backend.search_knowledge(call.agent, query).await.map_err(|error| {
+        let book_usage = self.backend.holder_of(call.key).ok_or(FAILED)?.book_usage;
+        let found = self.backend.search_knowledge(call.agent, query, &book_usage).await;
+        let found = found.map_err(|error| {
             tracing::warn!(agent = %call.agent, why = error.message(), "a search has failed");
-            "The files cannot be searched now. Do not guess."
+            FAILED
         })?;
-        if found.is_empty() {
-            let advice = "Nothing is found. Try other words, or the language of the files.";
-            return Ok(text_result(advice, false));
-        }
-        let lines = found.iter().map(|it| format!("[{} {}] {}", it.file, it.place, it.text));
-        Ok(text_result(&Vec::from_iter(lines).join("\n"), false))
+        let all = found.passages.iter().chain(&found.other_passages);
+        let lines = all.map(|it| format!("[{} {}] {}\n", it.file, it.place, it.text));
+        Ok(text_result(&(String::from_iter(lines) + &found.note), false))
     }
 
     /// The gateway has marked the conversation already, and its probe counts the marks.

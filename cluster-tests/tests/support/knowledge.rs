@@ -1,0 +1,149 @@
+//! The owner checks what the bot reads, and the search outlasts its model for embeddings.
+
+use std::fs;
+
+use cluster_tests::{Cluster, SHORT_TRIAL, Said, browser::Browser, checkout, nanobots, until};
+
+use super::{BOT, Cafe, see, upload};
+use crate::{
+    model_libraries::installed,
+    overview::{Running, curl},
+};
+
+/// Goods of a shop, each with a question that has none of its words. The pairs are model-labelled.
+const GOODS: [(&str, &str); 6] = [
+    ("Umbrella", "Regenschirm"),
+    ("Toothbrush", "cepillo de dientes"),
+    ("Sunglasses", "太阳镜"),
+    ("Dog leash", "поводок для собаки"),
+    ("Candle", "شمعة"),
+    ("Couch", "sofa"),
+];
+
+impl Cafe {
+    fn add(&self, file: &str, rows: &str) -> Said {
+        let path = self.world.cluster.shared().join(file);
+        let screws = String::from_iter((0..300).map(|it| format!("Screw {it};{it}.50\n")));
+        fs::write(&path, format!("Product;Price\n{screws}{rows}")).unwrap();
+        self.world.cluster.cli(&["knowledge", "add", BOT, path.to_str().unwrap()])
+    }
+
+    fn search(&self, words: &str) -> Said {
+        let said = self.world.cluster.cli(&["knowledge", "search", BOT, words]);
+        assert_eq!(said.code, 0, "{said:?}");
+        said
+    }
+
+    /// Waits until `status` warns of the search with these words, or for none, until it does not.
+    fn await_warning(&self, words: Option<&str>) {
+        until(30, &format!("the warning {words:?}"), || {
+            let status = self.world.cluster.cli(&["status"]).out;
+            let has_warning = status.contains("searches by words");
+            words.map_or(!has_warning, |it| has_warning && status.contains(it)).then_some(())
+        });
+    }
+}
+
+pub fn check_a_small_file(cafe: &Cafe, phone: &mut Browser) {
+    upload(phone, "prices.csv", r"'Product;Price\nUmbrella <b>;12\nCake;4\n'");
+    phone.wait_for("Product: Cake | Price: 4");
+    see(phone, "The bot also finds other words now.", "preview");
+    assert!(phone.shows("Product: Umbrella <b> | Price: 12"));
+    let result = cafe.ok(r#"agent tools cafe/host search_knowledge {"query":"rain"}"#, "");
+    for text in ["Umbrella", "Cake", "the whole text", "The files: prices.csv"] {
+        assert!(result.contains(text), "{text}: {result}");
+    }
+}
+
+/// Without Poppler, which must start in the confinement, a PDF has no columns and gets a warning.
+pub fn read_a_pdf(cafe: &Cafe) {
+    let sample = checkout("crates/knowledge/tests/samples/prices.pdf");
+    let added = cafe.world.cluster.json(&["knowledge", "add", BOT, sample.to_str().unwrap()]);
+    assert!(added.to_string().contains("Product: Tea | Price: 3"), "{added}");
+    assert!(!added.to_string().to_lowercase().contains("poppler"), "{added}");
+    cafe.ok("knowledge remove cafe/host prices.pdf", "");
+}
+
+pub fn outlast_faults_of_the_model(cafe: &Cafe, phone: &mut Browser) {
+    cafe.get("vectors?state=down");
+    let cut = cafe.add("prices.csv", "Umbrella;13\n");
+    assert!(cut.code != 0 && cut.out.contains("Product: Screw 0 | Price: 0.50"), "{cut:?}");
+    for text in ["passages have a vector", "status 500", "`knowledge embed cafe/host` continues"] {
+        assert!(cut.err.contains(text), "{text}: {cut:?}");
+    }
+    let by_words = cafe.search("umbrellas");
+    assert!(
+        by_words.out.contains("Price: 13") && by_words.err.contains("status 500"),
+        "{by_words:?}"
+    );
+    cafe.await_warning(Some("main/vectors fails with status 500"));
+    let status = cafe.world.cluster.cli(&["status"]).out;
+    assert!(!status.contains("gets no answer") && !status.contains("route main"), "{status}");
+
+    cafe.get("vectors?state=up");
+    phone.value("location.reload()");
+    phone.click("Continue");
+    until(60, "all vectors", || cafe.search("rain").err.is_empty().then_some(()));
+    phone.fill("Try a question", "Is there something against rain?");
+    phone.click("Search");
+    see(phone, "Product: Umbrella | Price: 13", "question");
+    phone.fill("Try a question", "screws");
+    phone.click("Search");
+    phone.wait_for("The bot gets 12 of 30");
+    cafe.await_warning(None);
+
+    cafe.get("vectors?state=other");
+    assert!(!cafe.search("rain").out.contains("Umbrella"));
+    cafe.await_warning(Some("no passage has a vector of the present model"));
+    cafe.ok("knowledge embed cafe/host", "");
+    assert!(cafe.search("rain").out.contains("Umbrella"));
+    until(30, "the tokens of the vectors", || {
+        cafe.ok("usage cafe --by-model", "").contains("vectors").then_some(())
+    });
+}
+
+#[test]
+fn slow_a_real_model_finds_other_words_within_the_budget() {
+    const SERVER: &str = "http://10.87.0.254:8087";
+    let tool = installed("minilm");
+    let hosts = Cluster::hosts(3).timers(SHORT_TRIAL);
+    let settings = nanobots::install(&hosts).unwrap();
+    (1..=3).for_each(|host| hosts.configure(host, &settings));
+    let cafe = Cafe::open(hosts, "nanobot");
+    let cluster = &cafe.world.cluster;
+    let script = checkout("cluster-tests/agents/embedder.py");
+    let mut server = cluster.command_at_switch(format!("{tool}/bin/python"));
+    server.arg(script).args([&format!("{tool}/model"), "10.87.0.254", "8087"]);
+    // Several threads make the model far slower on a busy machine.
+    let _server = Running(server.env("OPENBLAS_NUM_THREADS", "1").spawn().unwrap());
+    let route = format!("models:\n      local: {{api: openai, url: {SERVER:?}}}");
+    let manifest = cafe.manifest.replace("models:", &route);
+    let applied = cafe.apply(&manifest);
+    assert_eq!(applied.code, 0, "{applied:?}");
+    let added = cafe.add("goods.csv", &String::from_iter(GOODS.map(|it| format!("{};9\n", it.0))));
+    assert_eq!(added.code, 0, "{added:?}");
+
+    // No search is needed for the warning about another model.
+    let applied = cafe.apply(&manifest.replace("main/vectors", "local/minilm"));
+    assert_eq!(applied.code, 0, "{applied:?}");
+    cafe.await_warning(Some("no passage has a vector of the present model behind local/minilm"));
+    until(60, "the model", || {
+        curl(cluster, &["--json", r#"{"input": ["a"]}"#, SERVER])
+            .contains("embedding")
+            .then_some(())
+    });
+    cafe.ok("knowledge embed cafe/host", "");
+    cafe.await_warning(None);
+    for (product, question) in GOODS {
+        let found = cafe.search(question).out;
+        assert!(found.lines().take(6).any(|it| it.contains(product)), "{question}: {found}");
+    }
+    cafe.writes(1, "What does Regenschirm cost?");
+    cafe.reads("Product: Umbrella | Price: 9");
+
+    cafe.ok("agent update cafe/host --tokens-per-day 1000 --no-wait", "");
+    let spent = until(60, "the end of the budget", || {
+        Some(cafe.search("umbrella")).filter(|it| it.err.contains("is spent"))
+    });
+    assert!(spent.out.contains("Product: Umbrella"), "{spent:?}");
+}
