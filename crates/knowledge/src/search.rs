@@ -61,12 +61,13 @@ fn best(scores: &Scores, count: usize) -> Vec<i64> {
     all.into_iter().map(|(id, _)| *id).collect()
 }
 
-fn joined(rankings: [&Scores; 2]) -> Scores {
+fn joined(by_words: &Scores, by_meaning: &Scores) -> Scores {
     let mut sums = Scores::new();
-    for ranking in rankings {
+    // A tie goes to the words, because vectors hardly tell numbers and codes apart.
+    for (ranking, weight) in [(by_words, 1.0), (by_meaning, 0.99)] {
         for (id, place) in best(ranking, JOINED_PLACES).into_iter().zip(RANK_OFFSET..) {
             // The order of trivial matches is chance, so they only fill the result up.
-            let weight = if ranking[&id] < TRIVIAL_SCORE { TRIVIAL_SCORE } else { 1.0 };
+            let weight = if ranking[&id] < TRIVIAL_SCORE { TRIVIAL_SCORE } else { weight };
             *sums.entry(id).or_default() += weight / f64::from(place);
         }
     }
@@ -121,7 +122,7 @@ pub(crate) fn run(
     forms::add_scores(database, query, count, &mut matches)?;
     let by_meaning = meaning.map(|it| vectors::score(database, it)).transpose()?;
     let mut passages = Vec::new();
-    for id in best(&joined([&matches, &by_meaning.unwrap_or_default()]), PASSAGES_MAX) {
+    for id in best(&joined(&matches, &by_meaning.unwrap_or_default()), PASSAGES_MAX) {
         passages.extend(store::passages(database, "passages.id = ?", [id], 1)?);
     }
     let mut bytes = 0;

@@ -189,6 +189,8 @@ fn vectors_find_other_words_until_the_model_changes() {
     let found = home.search_by(&embedder("first", [126, 2]), "rain 123");
     let best = texts(&found["passages"])[..3].concat();
     assert!(best.contains("Umbrella") && best.contains("Screw 123 "), "{found}");
+    let found = home.search_by(&first, "399");
+    assert!(texts(&found["passages"])[0].contains("Screw 399 "), "{found}");
     let found = home.search_by(&first, "rain price");
     assert!(texts(&found["passages"])[0].contains("Umbrella"), "{found}");
 

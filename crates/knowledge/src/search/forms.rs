@@ -62,7 +62,9 @@ fn trigrams(term: &str) -> Vec<Trigram> {
         *window = (*window << 21 | u64::from(letter)) & (u64::MAX >> 1);
         Some(*window)
     });
-    Vec::from_iter(windows.skip(1))
+    let mut all = Vec::with_capacity(term.len());
+    all.extend(windows.skip(1));
+    all
 }
 
 impl Wanted {
@@ -139,10 +141,12 @@ pub(super) fn add_scores(
     }
     // Numbers sort before the letters.
     let mut select = database.prepare("SELECT term, doc FROM terms WHERE term >= 'a'")?;
-    for row in select.query_map([], |row| <(String, u32)>::try_from(row))? {
-        let (term, passages) = row?;
-        let other = trigrams(&term);
-        words.iter_mut().for_each(|it| it.compare(&term, &other, passages));
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        let term = row.get_ref(0)?.as_str()?;
+        let passages = row.get(1)?;
+        let other = trigrams(term);
+        words.iter_mut().for_each(|it| it.compare(term, &other, passages));
     }
     for word in words {
         for (id, score) in word.score(database, count)? {
