@@ -6,7 +6,7 @@
 //!
 //! - `upload.rs` joins the parts of a file.
 //! - `documents.rs`, `tables.rs` and `word.rs` read it into the `passages.rs` that a search finds.
-//! - `store.rs` keeps the passages in HOME, with the `language.rs` and the `vectors.rs` of each file.
+//! - `store.rs` keeps the passages in HOME, with their `language.rs` and their `vectors.rs`.
 //! - `search.rs` finds them.
 
 #![forbid(unsafe_code)]
