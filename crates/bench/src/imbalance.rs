@@ -53,6 +53,7 @@ fn stopped(grown: &mut Grown, agent: AgentId, next: Option<NodeId>) -> Result<()
         epoch,
         next,
         has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
     }))
 }
 

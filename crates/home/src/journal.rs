@@ -138,6 +138,7 @@ pub(crate) fn label_after(
         is_damaged: false,
         epoch: end.epoch,
         round: end.round,
+        acknowledged: (end.acknowledged_epoch, end.acknowledged_round),
         origin,
         synced,
     }

@@ -217,15 +217,18 @@ impl Call {
             Err(error) => return Err(not_read(error)),
         };
         let mut number: StateNumber = StateNumber::default();
+        let mut acknowledged: (u64, u64) = (0, 0);
         let round = match &open {
             Some(open) if state == "home" => {
                 let (round, numbered) = self.read_home(open, generation, rest.is_none())?;
                 number = numbered;
+                acknowledged = homes.numbers.acknowledged(&self.agent, number);
                 round
             }
             Some(open) => {
                 let copy = homes.copy(&self.agent).filter(|_| state == "copy" && generation > 0);
-                number = copy.map(|copy| copy.label.number()).unwrap_or_default();
+                let numbers = copy.map(|it| (it.label.number(), it.label.acknowledged));
+                (number, acknowledged) = numbers.unwrap_or_default();
                 self.read(open.path(), open.owner(), None, false)?
             }
             None => {
@@ -241,11 +244,7 @@ impl Call {
             return Err(not_read("the agent has started while its HOME was read"));
         }
         self.note_use(&round, began, state == "home" && open.is_some());
-        if round.changed || self.copy.base == 0 {
-            self.copy.base = rand::random_range(1..=u64::MAX);
-        }
-        self.copy.synced = Some(began);
-        self.copy.number = number;
+        self.copy.note_answer(round.changed, began, number);
         self.copy.early_round = order.is_none().then(|| EarlyRound::after(&round));
         homes.demands.pause(&(self.agent.clone(), generation), round.frozen * WORK_PER_FREEZE);
         // Only the kernel or a label can tell of a change without a round.
@@ -270,6 +269,8 @@ impl Call {
             used_at_ms: homes.last_uses.of(start.uid).unwrap_or(0),
             epoch: number.epoch,
             round: number.round,
+            acknowledged_epoch: acknowledged.0,
+            acknowledged_round: acknowledged.1,
         };
         let left_out = self.copy.index.left_out();
         Ok(SyncResponse { end: Some(end), left_out, ..SyncResponse::default() })

@@ -182,7 +182,11 @@ fn placement_policy() -> core::PlacementPolicy {
 }
 
 fn homes() -> core::HomePlan {
-    let source = core::HomeSource { node: NodeId(6), behind_ms: 3_100 };
+    let source = core::HomeSource {
+        node: NodeId(6),
+        behind_ms: 3_100,
+        number: fleet_types::StateNumber::default(),
+    };
     core::HomePlan {
         losses: [].into(),
         sources: [(agent(), source)].into(),
@@ -264,6 +268,7 @@ fn records() -> Vec<core::Record> {
         placed: Timestamp(9),
         home: Some(NodeId(4)),
         expects_home: false,
+        home_number: fleet_types::StateNumber::default(),
         chosen: None,
         home_lost: Timestamp(0),
     };

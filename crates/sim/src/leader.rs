@@ -150,6 +150,7 @@ impl Leader {
                 epoch: state.nodes().get(&node)?.epoch,
                 next: planner.arrive(agent),
                 has_not_arrived: false,
+                home_number: fleet_types::StateNumber::default(),
             }))
         })
     }

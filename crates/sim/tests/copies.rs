@@ -8,7 +8,7 @@ const WORLDS: u64 = 400;
 const MISTAKE_SEEDS: u64 = 1_000;
 
 #[test]
-fn no_world_shows_a_new_fault() {
+fn every_promise_holds() {
     let mut tally = Tally::default();
     for seed in 0..WORLDS {
         let replay =

@@ -11,6 +11,7 @@
 //! # Guarantees
 //! - Within an epoch, a state has everything that the states with lower numbers have.
 //! - A copy whose number lies within a jump has writes that the HOME lacks.
+//! - No acknowledgement has left a HOME in an epoch after that of [`Numbering::acknowledged`].
 //!
 //! Example: a keeper has round 38 of epoch 4. The node returns in epoch 6, with a disk whose last
 //! round is round 10 of epoch 4. The HOME jumps from there to epoch 6, and round 38 lies between.
@@ -35,6 +36,16 @@ impl StateNumber {
     /// Returns the number before all numbers of a generation and an epoch.
     pub fn start_of(generation: u64, epoch: u64) -> Self {
         Self { generation, epoch, round: 0 }
+    }
+
+    /// Returns epoch and round if the number is of `generation`, and otherwise zeros.
+    pub fn within(self, generation: u64) -> (u64, u64) {
+        if self.generation == generation { (self.epoch, self.round) } else { (0, 0) }
+    }
+
+    /// Returns whether a state with this number and these `gaps` has the writes of `earlier`.
+    pub fn includes(self, earlier: Self, gaps: &[Gap]) -> bool {
+        self >= earlier && !gaps.iter().any(|gap| gap.contains(earlier))
     }
 }
 
@@ -61,12 +72,14 @@ pub struct Numbering {
     pub last: StateNumber,
     /// The latest gaps below that number, the oldest first.
     pub gaps: Vec<Gap>,
+    /// The highest number of the latest epoch in which an acknowledgement has left the HOME.
+    pub acknowledged: StateNumber,
 }
 
 impl Numbering {
     /// Returns the numbering of a HOME that no round has read under `generation`.
     pub fn new(generation: u64) -> Self {
-        Self { last: StateNumber::start_of(generation, 0), gaps: Vec::new() }
+        Self { last: StateNumber::start_of(generation, 0), ..Self::default() }
     }
 
     fn gap_until(&self, present: StateNumber) -> Option<Gap> {
@@ -87,7 +100,16 @@ impl Numbering {
             self.last = present;
         }
         self.last.round += 1;
+        if self.acknowledged > present {
+            self.acknowledged = self.last;
+        }
         self.last
+    }
+
+    /// Notes that an acknowledgement is about to leave in the `present` generation and epoch. The
+    /// note must be on disk first.
+    pub fn acknowledge(&mut self, present: StateNumber) {
+        self.acknowledged = if self.last > present { self.last } else { self.next(present) };
     }
 }
 
@@ -108,5 +130,16 @@ mod tests {
         let resumed = image.next(booted);
         assert!(resumed > late && lacks(&image, late) && !lacks(&image, resumed));
         assert!(!lacks(&Numbering::new(1), StateNumber::start_of(1, 0)), "a copy of 0.6.0");
+    }
+
+    #[test]
+    fn only_an_epoch_with_an_acknowledgement_raises_the_acknowledged_number() {
+        let mut home = Numbering::new(1);
+        home.acknowledge(StateNumber::start_of(1, 4));
+        let last_of_epoch = home.next(StateNumber::start_of(1, 4));
+        home.next(StateNumber::start_of(1, 6));
+        assert_eq!(home.acknowledged, last_of_epoch);
+        home.acknowledge(StateNumber::start_of(1, 7));
+        assert_eq!(home.acknowledged, StateNumber { generation: 1, epoch: 7, round: 1 });
     }
 }

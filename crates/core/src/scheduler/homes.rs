@@ -16,8 +16,9 @@
 //! # Guarantees
 //! - No agent continues with a copy while the leader awaits a report that may name a newer state.
 //! - No agent starts empty while a live node is unheard, unless an operator accepts the loss.
-//! - The state with the highest number wins. Ages decide only among copies without numbers, and
-//!   whether the owner allows the loss of the writes that nobody acknowledged.
+//! - The state with the highest number wins. An epoch in which no acknowledgement has left counts
+//!   last, because a disk may have gone back before it. Ages decide only among copies without
+//!   numbers, and whether the owner allows the loss of the writes that nobody acknowledged.
 //! - If no state within reach has all acknowledged writes by the list in the log, the agent waits a
 //!   while for its node, and after a shutdown for good. Then the plan names the loss.
 //!
@@ -55,17 +56,39 @@ pub struct KnownHome {
     /// Latest time at which the copy was equal to the HOME, on the leader's clock; 0 for a damaged
     /// copy.
     pub current: Timestamp,
-    /// Epoch and round of a copy's [number](Self::number); zeros if the copy has none.
+    /// Epoch and round of the state's [number](Self::number); zeros if the state has none.
     pub round: (u64, u64),
+    /// Epoch and round of the state's [`fleet_types::Numbering::acknowledged`].
+    pub acknowledged: (u64, u64),
     /// Set for a HOME that went back to before one of its copies, and for later copies of it.
     pub is_behind: bool,
 }
 
 impl KnownHome {
-    /// Returns the number of a copy.
+    /// Returns the number of the state.
     pub fn number(&self) -> StateNumber {
         let (epoch, round) = self.round;
         StateNumber { generation: self.generation.0, epoch, round }
+    }
+
+    /// Returns how far the state has followed its HOME through the epochs with acknowledgements.
+    pub(super) fn progress(&self, list: Option<&CopyList>) -> (u64, u64) {
+        let list = list.filter(|it| self.is_copy && it.generation == self.generation);
+        match list.map(|it| (it.epoch.0, self.is_listed(it))) {
+            // The copy for the first acknowledgement of an epoch precedes the HOME's note of it.
+            Some((epoch, _)) if self.round.0 == epoch => self.round,
+            // The agent has acknowledged nothing in that epoch, and its keeper has gone on since.
+            Some((epoch, true)) if self.acknowledged.0 < epoch && epoch < self.round.0 => {
+                (epoch, u64::MAX)
+            }
+            _ => self.acknowledged,
+        }
+    }
+
+    fn as_source(&self, behind_ms: u64, list: Option<&CopyList>) -> HomeSource {
+        let is_numbered = list.is_some() && self.owner == Owner::Present;
+        let number = if is_numbered { self.number() } else { StateNumber::default() };
+        HomeSource { node: self.node, behind_ms, number }
     }
 
     pub(super) fn is_sound(&self) -> bool {
@@ -78,7 +101,10 @@ impl KnownHome {
 
     /// Returns whether the log shows that this state has every acknowledged write.
     fn is_whole(&self, list: &CopyList) -> bool {
-        let is_the_home = !self.is_copy && self.generation == list.generation && !list.is_home_lost;
+        let is_the_home = !self.is_copy
+            && self.generation == list.generation
+            && !list.is_home_lost
+            && self.number() >= list.chosen;
         // A listed keeper takes no round from a HOME that lacks writes of its copy.
         let is_whole = self.is_listed(list) && self.current != Timestamp(0)
             || self.is_sound() && (self.generation > list.generation || is_the_home);
@@ -168,7 +194,7 @@ impl Allowance {
         let (best, current) = best(known, list)?;
         let behind_ms = self.left.0.saturating_sub(current.0).max(1);
         Some(match self.allows(behind_ms) {
-            true => Choice::From(vec![HomeSource { node: best.node, behind_ms }]),
+            true => Choice::From(vec![best.as_source(behind_ms, list)]),
             false => Choice::Wait(PendingReason::HomeOld),
         })
     }
@@ -200,18 +226,11 @@ fn best<'a>(
     let rivals = || known.iter().copied().filter(|home| standing(home) == highest);
     // A node of release 0.6.0 keeps no number, and its copy may still be the newest one.
     let are_numbered = rivals().all(|home| !home.is_copy || home.number().round > 0);
-    let is_home_lost = list.is_some_and(|it| it.is_home_lost && it.generation == highest.1);
     let is_listed = |home: &KnownHome| list.is_some_and(|list| home.is_listed(list));
-    let listed_epoch = list.filter(|_| rivals().any(is_listed)).map(|list| list.epoch.0);
     let best = rivals().max_by_key(|home| {
-        // The disk of the HOME may have gone back since the list was stored. Then the copies of
-        // later epochs have higher numbers than the listed ones, and fewer acknowledged writes.
-        let is_vouched = is_listed(home) || listed_epoch.is_none_or(|it| home.number().epoch <= it);
-        // A HOME has everything that its copies have, unless it is known to be lost.
-        let replaces_home = is_home_lost && listed_epoch.is_some() && home.is_copy && is_vouched;
-        let is_first = (replaces_home, !home.is_copy);
-        let number = are_numbered.then(|| home.number());
-        (home.is_sound(), is_first, is_vouched, number, is_listed(home), home.current)
+        let numbers = are_numbered.then(|| (home.progress(list), home.round));
+        // A HOME has everything that its copies have, unless it is behind.
+        (home.is_sound(), !home.is_copy, numbers, is_listed(home), home.current)
     })?;
     let copies = known.iter().filter(|home| home.is_copy && standing(home) == standing(best));
     Some((best, copies.map(|copy| copy.current).max().unwrap_or(Timestamp(0))))
@@ -259,7 +278,9 @@ impl Homes {
         let allowance = Allowance { policy, left: now, is_accepted: false };
         match self.inherit(state, id, former, None, allowance) {
             Choice::Any => true,
-            Choice::From(sources) => sources == [HomeSource { node, behind_ms: 0 }],
+            Choice::From(sources) => {
+                sources.iter().map(|it| (it.node, it.behind_ms)).eq([(node, 0)])
+            }
             Choice::Wait(_) | Choice::Later => false,
         }
     }
@@ -301,8 +322,7 @@ impl Homes {
         let newest = best(&known, list)
             .map(|(home, _)| home)
             .filter(|home| home.owner == Owner::Present && home.generation >= generation);
-        let without_loss =
-            |home: &KnownHome| Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
+        let without_loss = |home: &KnownHome| Choice::From(vec![home.as_source(0, list)]);
         // After a recovery, the agent may have run where the state does not know of it. A node that
         // has not reported yet can then have a newer HOME.
         let is_certain = agent.generation == generation || self.is_complete;
@@ -432,7 +452,7 @@ impl Homes {
         if let Some((home, _)) =
             best(&known, None).filter(|(home, _)| !home.is_copy && is_newest(home))
         {
-            return Choice::From(vec![HomeSource { node: home.node, behind_ms: 0 }]);
+            return Choice::From(vec![home.as_source(0, None)]);
         }
         if self.awaits_report(lost) {
             return Choice::Later;

@@ -21,7 +21,7 @@ use super::homes::KnownHome;
 pub use crate::commands::cluster::revoke_lease::is_safe_to_fence;
 use crate::{
     commands::{LostHome, NewList, NewerState, SetCopyLists},
-    model::{Agent, Evidence, Node, NodeStatus},
+    model::{Agent, Evidence, Node, NodeStatus, Writes},
     state::State,
 };
 
@@ -62,35 +62,45 @@ pub fn unchecked_keepers(
 struct Ahead {
     copy: KnownHome,
     gap: Gap,
-    /// True if no acknowledgement has left the HOME since it went back.
+    /// True if the copy has each acknowledged write of the HOME.
     is_whole: bool,
 }
 
-/// Returns the newest copy that lies in one of the `gaps` of an agent's HOME.
-fn find_ahead(agent: &Agent, known: &[KnownHome], gaps: &[Gap]) -> Option<Ahead> {
+/// Returns the best copy that lies in one of the `gaps` of the HOME on `node`.
+fn find_ahead(agent: &Agent, known: &[KnownHome], node: NodeId, gaps: &[Gap]) -> Option<Ahead> {
     let writes = agent.writes();
-    let copies = known.iter().filter(|it| it.is_copy && it.owner == Owner::Present);
-    let ahead = copies.filter(|it| it.number() > writes.given_up).filter_map(|copy| {
+    let list = writes.list.as_ref();
+    let own = || known.iter().filter(|it| it.owner == Owner::Present);
+    let home: &KnownHome = own().find(|it| it.node == node && !it.is_copy)?;
+    let copies = own().filter(|it| it.is_copy && it.number() > writes.given_up);
+    let ahead = copies.filter_map(|copy| {
         let gap: Gap = *gaps.iter().find(|gap| gap.contains(copy.number()))?;
-        // A daemon stores a list before its first acknowledgement.
-        let is_whole = writes.list.as_ref().is_some_and(|list| {
-            // The list of a later generation says nothing about this HOME, so the numbers decide.
-            copy.generation.0 == gap.before.generation
-                && (list.generation > copy.generation
-                    || StateNumber::start_of(list.generation.0, list.epoch.0) < gap.before)
+        // The report on the HOME may be older than its first acknowledgement, but the list is not.
+        let has_gone_on = list.is_none_or(|list| {
+            list.generation == home.generation
+                && StateNumber::start_of(list.generation.0, list.epoch.0) >= gap.before
         });
-        Some(Ahead { copy: *copy, gap, is_whole: is_whole && copy.is_sound() })
+        let is_whole = copy.is_sound()
+            && copy.generation == home.generation
+            && !has_gone_on
+            && copy.progress(list) >= home.progress(list);
+        Some(Ahead { copy: *copy, gap, is_whole })
     });
-    ahead.max_by_key(|it| it.copy.number())
+    ahead.max_by_key(|it| (it.is_whole, it.copy.number()))
 }
 
-/// Marks a HOME with these `gaps` as behind if a copy is ahead of it, and also the copies that were
-/// made of that HOME since.
-pub fn mark_behind(agent: &Agent, known: &mut [KnownHome], gaps: &[Gap]) {
-    let Some(Ahead { copy, gap, is_whole: true }) = find_ahead(agent, known, gaps) else { return };
-    for home in known.iter_mut().filter(|it| it.owner == copy.owner) {
-        home.is_behind |=
-            home.generation == copy.generation && (!home.is_copy || home.number() > gap.before);
+/// Marks the HOME on `node`, which has these `gaps`, as behind if the agent should rather continue
+/// with a copy. Also marks the copies that have no more to offer than that HOME.
+pub fn mark_behind(agent: &Agent, known: &mut [KnownHome], node: NodeId, gaps: &[Gap]) {
+    let Some(Ahead { copy, gap, is_whole: true }) = find_ahead(agent, known, node, gaps) else {
+        return;
+    };
+    let Writes { list, given_up, .. } = agent.writes();
+    let progress = |state: &KnownHome| state.progress(list.as_ref());
+    let is_rival = |it: &&mut KnownHome| (it.owner, it.generation) == (copy.owner, copy.generation);
+    for state in known.iter_mut().filter(is_rival) {
+        let is_made_since = state.number() > gap.before && progress(state) <= progress(&copy);
+        state.is_behind |= state.node == node || is_made_since || state.number() <= *given_up;
     }
 }
 
@@ -105,16 +115,18 @@ pub enum Setback {
 
 /// Compares the HOME of a placed agent, which has these `gaps`, with its copies.
 pub fn find_setback(agent: &Agent, known: &[KnownHome], gaps: &[Gap]) -> Option<Setback> {
-    agent.placement.as_ref().filter(|it| it.home_lost == Timestamp(0))?;
-    let Ahead { copy, gap, is_whole } = find_ahead(agent, known, gaps)?;
+    let placement = agent.placement.as_ref().filter(|it| it.home_lost == Timestamp(0))?;
+    let Ahead { copy, gap, is_whole } = find_ahead(agent, known, placement.node, gaps)?;
     let id = agent.id.clone();
     let generation = agent.generation;
-    Some(if is_whole && gap.before.generation == generation.0 {
+    Some(if is_whole && copy.generation == generation {
         // Later writes went with the disk, so the agent need not wait for them.
         Setback::Return(LostHome { agent: id, generation, left: copy.current })
     } else {
+        // A generation in between ran elsewhere, and the return to this HOME has named its loss.
+        let is_loss = [gap.after.generation, gap.before.generation].contains(&copy.generation.0);
         let number = copy.number();
-        Setback::Loss(NewerState { agent: id, generation, node: copy.node, number, is_loss: true })
+        Setback::Loss(NewerState { agent: id, generation, node: copy.node, number, is_loss })
     })
 }
 

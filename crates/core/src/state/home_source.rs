@@ -21,6 +21,12 @@ impl State {
         let Some(placement) = agent.placement.as_mut() else { return };
         let node = placement.node;
         placement.home = (source.node != node).then_some(source.node);
+        placement.home_number = source.number;
+        agent.change_writes(|writes| {
+            let list =
+                writes.list.as_mut().filter(|it| it.generation.0 == source.number.generation);
+            list.into_iter().for_each(|list| list.chosen = list.chosen.max(source.number));
+        });
         let former = agent.former.map(|(former, _)| former);
         if let Some(former) = former.filter(|_| source.behind_ms > 0) {
             let (copy, behind_ms) = (source.node, source.behind_ms);

@@ -81,6 +81,7 @@ impl World {
             let generation = self.state.agents()[id].generation;
             let copy = KnownHome {
                 round: (0, 0),
+                acknowledged: (0, 0),
                 is_behind: false,
                 node: *keeper,
                 owner: Owner::Present,

@@ -7,7 +7,7 @@ use crate::{
     commands::{NewList, NoteNewerStates, RevokeLease, SetCopyLists},
     scheduler::{
         homes::{Homes, KnownHome},
-        lists::{Setback, find_setback},
+        lists::{Setback, find_setback, is_safe_to_fence, mark_behind},
     },
     tests::fixtures::command,
     *,
@@ -64,6 +64,57 @@ fn a_listed_keeper_of_the_last_release_beats_an_old_copy_with_a_number() {
 }
 
 #[test]
+fn a_copy_of_a_later_epoch_wins_only_if_it_has_followed_the_acknowledgements() {
+    for (acknowledged, winner) in [((1, 4), 2), ((1, 13), 1), ((3, 1), 1)] {
+        let (mut state, nodes) = with_list();
+        let later = KnownHome { round: (3, 1), acknowledged, ..copy(nodes[1], 1, 3_000) };
+        lose(&mut state, &homes(vec![later, numbered(nodes[2], 13, 3_000)]));
+        assert_eq!(placed(&state), Some((nodes[winner], None)), "{acknowledged:?}");
+    }
+}
+
+#[test]
+fn the_keeper_of_an_agent_without_acknowledgements_still_wins_after_a_reboot() {
+    let (mut state, nodes) = with_list();
+    let keeper = KnownHome { round: (2, 1), ..copy(nodes[2], 1, 3_000) };
+    lose(&mut state, &homes(vec![numbered(nodes[1], 3, 3_000), keeper]));
+    assert_eq!(placed(&state), Some((nodes[2], None)));
+}
+
+#[test]
+fn the_placement_has_the_number_of_the_chosen_copy() {
+    let (mut state, nodes) = with_list();
+    lose(&mut state, &homes(vec![numbered(nodes[2], 13, 3_000)]));
+    let chosen = state.agent(&id()).unwrap().placement.as_ref().unwrap().home_number;
+    assert_eq!(chosen, StateNumber { generation: 1, epoch: 1, round: 13 });
+}
+
+#[test]
+fn a_new_copy_of_a_home_that_went_back_does_not_beat_the_copy_that_shows_it() {
+    let (mut state, nodes) = with_agent(follow());
+    assert!(list(&mut state, nodes[0], 5, &[]));
+    let after = StateNumber { generation: 1, epoch: 1, round: 4 };
+    let gaps = [Gap { after, before: StateNumber::start_of(1, 3) }];
+    let new = KnownHome { round: (3, 1), acknowledged: (1, 4), ..copy(nodes[1], 1, 1) };
+    let home = KnownHome { node: nodes[0], is_copy: false, ..new };
+    let mut known = vec![home, new, KnownHome { node: nodes[2], round: (2, 1), ..new }];
+    mark_behind(state.agent(&id()).unwrap(), &mut known, nodes[0], &gaps);
+    assert_eq!(homes(known).best_for(&state, &id()).unwrap().0, nodes[2]);
+}
+
+#[test]
+fn a_stopped_agent_of_the_last_release_does_not_keep_its_node_from_the_fence() {
+    let (state, _) = with_list();
+    let mut agent = state.agent(&id()).unwrap().clone();
+    agent.change_writes(|writes| writes.list = None);
+    assert!(!is_safe_to_fence(&agent));
+    agent.desired = Desired::Stopped;
+    assert!(is_safe_to_fence(&agent));
+    agent.change_writes(|writes| writes.are_uncopied = true);
+    assert!(!is_safe_to_fence(&agent));
+}
+
+#[test]
 fn an_earlier_list_never_replaces_a_later_one() {
     let (mut state, nodes) = with_list();
     assert!(list(&mut state, nodes[0], 7, &[]) && !list(&mut state, nodes[0], 6, &[nodes[2]]));
@@ -105,11 +156,16 @@ fn a_node_that_goes_back_to_the_last_release_takes_the_lists_of_its_agents_with_
 fn a_home_that_went_back_is_left_unless_it_has_acknowledged_since_and_is_named_once() {
     let (mut state, nodes) = with_list();
     let epoch = state.nodes()[&nodes[0]].epoch.0;
-    let ahead = [KnownHome { round: (epoch, 38), ..copy(nodes[2], 1, 3_000) }];
+    let home = KnownHome { is_copy: false, round: (epoch, 10), ..copy(nodes[0], 1, 0) };
+    let kept = KnownHome { round: (epoch, 38), ..copy(nodes[2], 1, 3_000) };
     let after = StateNumber { generation: 1, epoch, round: 10 };
     let gaps = [Gap { after, before: StateNumber::start_of(1, epoch + 1) }];
-    let find = |state: &State| find_setback(state.agent(&id()).unwrap(), &ahead, &gaps);
+    let find = |state: &State| find_setback(state.agent(&id()).unwrap(), &[home, kept], &gaps);
     assert!(matches!(find(&state), Some(Setback::Return(_))));
+    // A sticky agent acknowledges without a new list.
+    let alone = [KnownHome { round: (epoch + 1, 1), acknowledged: (epoch + 1, 1), ..home }, kept];
+    let setback = find_setback(state.agent(&id()).unwrap(), &alone, &gaps);
+    assert!(matches!(setback, Some(Setback::Loss(_))));
 
     let Node { storage, report, .. } = state.nodes()[&nodes[0]].clone();
     let register = RegisterNode { node: nodes[0], storage, held: None, report: report.unwrap() };

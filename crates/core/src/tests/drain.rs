@@ -116,6 +116,7 @@ fn an_agent_without_free_ports_on_its_node_moves() {
         epoch,
         next: Some(nodes[0]),
         has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
     };
     apply(&mut state, 2_003, &command(Operation::ConfirmStopped(stopped))).unwrap();
     let causes: Vec<_> = state.quarantined(node).map(|kept| kept.cause.clone()).collect();
@@ -229,6 +230,7 @@ fn room_is_reserved_for_a_moving_agent() {
         epoch,
         next,
         has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
     };
     apply(&mut state, 2_103, &command(Operation::ConfirmStopped(stopped))).unwrap();
     assert_eq!(state.agents()[&agent].placement.as_ref().map(|p| p.node), next);
@@ -264,8 +266,15 @@ fn a_drain_keeps_its_pace_and_forces_no_agent_out_early() {
         assert_eq!(drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()), []);
         for Eviction { agent, generation, to: next } in evict.agents {
             let epoch = state.nodes()[&node].epoch;
-            let stopped =
-                ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived: false };
+            let stopped = ConfirmStopped {
+                agent,
+                generation,
+                node,
+                epoch,
+                next,
+                has_not_arrived: false,
+                home_number: fleet_types::StateNumber::default(),
+            };
             apply(&mut state, 2_102, &command(Operation::ConfirmStopped(stopped))).unwrap();
             moved += 1;
         }
@@ -295,8 +304,15 @@ fn freed_ports_stay_blocked_until_their_node_releases_them() {
     apply(&mut state, 2_001, &command(Operation::DeleteAgent(delete))).unwrap();
     let epoch = state.nodes()[&node].epoch;
     let generation = fleet_types::Generation(1);
-    let stopped =
-        ConfirmStopped { agent: id, generation, node, epoch, next: None, has_not_arrived: false };
+    let stopped = ConfirmStopped {
+        agent: id,
+        generation,
+        node,
+        epoch,
+        next: None,
+        has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
+    };
     apply(&mut state, 2_002, &command(Operation::ConfirmStopped(stopped))).unwrap();
     assert_eq!(Planner::new(&state).choose(&fleet(0), &whole), None);
     assert_eq!(state.room(node).unwrap().load(), 0, "nobody owns them");

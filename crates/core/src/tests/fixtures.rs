@@ -156,7 +156,15 @@ pub(crate) fn stopped(state: &mut State, agent: &AgentId, next: Option<NodeId>) 
     let of = &state.agents()[agent];
     let (node, generation) = (of.placement.as_ref().unwrap().node, of.generation);
     let (agent, epoch) = (agent.clone(), state.nodes()[&node].epoch);
-    let stopped = ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived: false };
+    let stopped = ConfirmStopped {
+        agent,
+        generation,
+        node,
+        epoch,
+        next,
+        has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
+    };
     apply(state, 3_002, &command(Operation::ConfirmStopped(stopped))).unwrap();
 }
 

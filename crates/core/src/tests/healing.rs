@@ -132,6 +132,7 @@ impl World {
     fn remedy(&self) -> Remedy {
         let copy = |agent: &Agent| KnownHome {
             round: (0, 0),
+            acknowledged: (0, 0),
             is_behind: false,
             node: self.nodes[1],
             owner: Owner::Present,

@@ -53,6 +53,7 @@ pub(super) fn copy(node: NodeId, generation: u64, behind_ms: u64) -> KnownHome {
         is_final: false,
         current,
         round: (0, 0),
+        acknowledged: (0, 0),
         is_behind: false,
     }
 }
@@ -250,6 +251,7 @@ fn create_again(state: &mut State, home: HomePolicy) {
         epoch,
         next: None,
         has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
     };
     apply(state, 2_000, &at_left(Operation::DeleteAgent(DeleteAgent { agent: id() }))).unwrap();
     apply(state, 2_001, &at_left(Operation::ConfirmStopped(stop))).unwrap();

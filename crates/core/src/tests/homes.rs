@@ -23,8 +23,15 @@ fn delete_by(rules: u32, state: &mut State, name: &str) {
     let Some(agent) = state.agent(&id(name)) else { return };
     let (node, generation) = (agent.placement.as_ref().unwrap().node, agent.generation);
     let (agent, epoch) = (id(name), state.nodes()[&node].epoch);
-    let stopped =
-        ConfirmStopped { agent, generation, node, epoch, next: None, has_not_arrived: false };
+    let stopped = ConfirmStopped {
+        agent,
+        generation,
+        node,
+        epoch,
+        next: None,
+        has_not_arrived: false,
+        home_number: fleet_types::StateNumber::default(),
+    };
     apply_by(rules, state, 3_001, &command(Operation::ConfirmStopped(stopped))).unwrap();
 }
 

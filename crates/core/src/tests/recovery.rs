@@ -101,6 +101,7 @@ fn an_agent_continues_with_the_home_that_the_state_does_not_know_of() {
     }
     let known = |node, generation| KnownHome {
         round: (0, 0),
+        acknowledged: (0, 0),
         is_behind: false,
         owner: fleet_types::Owner::Present,
         node,

@@ -519,6 +519,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 epoch,
                 next,
                 has_not_arrived: generation.0 % 3 == 0,
+                home_number: fleet_types::StateNumber::default(),
             })
         }
         Step::Leave { agent: n, to } => {
@@ -648,7 +649,11 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         Step::PlaceWithHome { agent: n, source } => {
             let agent = state.agent(pick(state.unplaced(), n)?)?;
             let to = Planner::beside_moves(state).choose(&agent.id.fleet, &agent.spec)?;
-            let source = HomeSource { node: node(source)?.id, behind_ms: number as u64 % 2 };
+            let source = HomeSource {
+                node: node(source)?.id,
+                behind_ms: number as u64 % 2,
+                number: fleet_types::StateNumber::default(),
+            };
             let sources = [(agent.id.clone(), source)].into();
             let homes = HomePlan { sources, ..HomePlan::default() };
             Operation::PlaceAgents(PlaceAgents { moves: vec![(agent.id.clone(), to)], homes })

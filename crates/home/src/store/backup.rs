@@ -89,6 +89,7 @@ impl HomeStore {
             is_damaged: false,
             epoch: 0,
             round: 0,
+            acknowledged: (0, 0),
             bytes: state.bytes,
             origin: Origin { cluster: self.cluster, ..Origin::default() },
             synced: UNIX_EPOCH + Duration::from_millis(state.at_ms),

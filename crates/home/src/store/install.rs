@@ -8,6 +8,8 @@ use std::{
     time::SystemTime,
 };
 
+use fleet_types::Numbering;
+
 use super::{
     CopyLabel, HomeLabel, HomeStore, Imported, Origin, StoreError,
     labels::PointLabel,
@@ -168,10 +170,9 @@ impl Work {
         let is_basis =
             self.store.basis(uid).is_some_and(|basis| basis.directory == self.store.home);
         let label = self.store.home_label();
-        let last = self.store.numbering().map(|numbering| numbering.last);
-        let last = last
-            .filter(|it| Some(it.generation) == label.map(|it| it.generation))
-            .unwrap_or_default();
+        let numbering: Numbering = self.store.numbering().unwrap_or_default();
+        let generation: u64 = label.map_or(0, |it| it.generation);
+        let (epoch, round) = numbering.last.within(generation);
         let used = fs::metadata(self.path("home.json")).and_then(|about| about.modified());
         let basis = label.zip(used.ok()).filter(|_| is_basis);
         let home = self.store.home.clone();
@@ -196,8 +197,9 @@ impl Work {
             entries: 0,
             digest: None,
             is_damaged: false,
-            epoch: last.epoch,
-            round: last.round,
+            epoch,
+            round,
+            acknowledged: numbering.acknowledged.within(generation),
             bytes: 0,
             origin: Origin { cluster: self.store.cluster, ..Origin::default() },
             synced: used,

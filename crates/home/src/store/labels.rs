@@ -86,6 +86,9 @@ pub struct CopyLabel {
     /// Round of that number; 0 if a node before 0.7.0 or a restore made the copy.
     #[serde(default)]
     pub round: u64,
+    /// Epoch and round of the HOME's [`fleet_types::Numbering::acknowledged`] at that number.
+    #[serde(default)]
+    pub acknowledged: (u64, u64),
     /// Cluster and line of the HOME.
     #[serde(default)]
     pub origin: Origin,

@@ -28,6 +28,8 @@ struct NumbersFile {
     line: u64,
     last: StoredNumber,
     gaps: Vec<[StoredNumber; 2]>,
+    #[serde(default)]
+    acknowledged: StoredNumber,
 }
 
 fn put(StateNumber { generation, epoch, round }: StateNumber) -> StoredNumber {
@@ -52,7 +54,11 @@ impl HomeStore {
         let Some(own) = own else { return Some(Numbering::new(home.label.generation)) };
         let gaps =
             own.gaps.iter().map(|[after, before]| Gap { after: get(*after), before: get(*before) });
-        Some(Numbering { last: get(own.last), gaps: gaps.collect() })
+        Some(Numbering {
+            last: get(own.last),
+            gaps: gaps.collect(),
+            acknowledged: get(own.acknowledged),
+        })
     }
 
     /// Writes the numbering. The caller must sync the data of the returned file before another node
@@ -65,6 +71,7 @@ impl HomeStore {
             line: home.origin.line,
             last: put(numbering.last),
             gaps,
+            acknowledged: put(numbering.acknowledged),
         };
         let mut bytes: Vec<u8> = serde_json::to_vec(&stored)?;
         bytes.resize(bytes.len().next_multiple_of(SECTOR_BYTES), b' ');

@@ -57,6 +57,9 @@ impl CopyBarrier {
         let outlasts_leader: bool = class_of(&self.assignment) != AgentClass::Strict;
         let outcome =
             homes.demands.copy_now(&self.run, limit, outlasts_leader, || self.is_here()).await;
+        if outcome != Outcome::Lost {
+            homes.note_acknowledgement(&self.run).await;
+        }
         if outlasts_leader && homes.demands.is_untold(&self.run) {
             homes.clone().store_untold().await;
         }

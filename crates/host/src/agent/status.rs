@@ -6,6 +6,7 @@ use fleet_definition::{
 };
 use fleet_process::{Child, LAUNCH_FAILED};
 use fleet_proto::{
+    convert::host::state_number,
     host::{Observation, observation::Update},
     v1::agent::State as Reported,
 };
@@ -67,6 +68,7 @@ impl Task {
         let verdict = self.customers.verdict().filter(|_| update != Update::Refused);
         let (update, refusal) = verdict.unwrap_or((update, refusal));
         let gone = self.life.state() == State::Stopped && (self.removing || !self.assignment.run);
+        let home_number = gone.then(|| self.node.homes.home_number(&self.id, &self.assignment));
         let observation = Observation {
             fleet: self.id.fleet.to_string(),
             agent: self.id.agent.to_string(),
@@ -84,6 +86,7 @@ impl Task {
             version: self.running_version(),
             gone,
             has_not_arrived: gone && self.node.homes.is_awaited(&self.id, &self.assignment),
+            home_number: home_number.flatten().map(state_number),
             update: update.into(),
             refusal: without_secrets(&refusal, &self.assignment),
             channels: self.customers.channels(),

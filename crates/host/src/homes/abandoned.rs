@@ -11,7 +11,7 @@ use fleet_types::AgentId;
 
 use crate::homes::table::NodeHomes;
 
-/// Whether each HOME has such writes, by agent and generation; none while it is examined.
+/// Verdict on each HOME, by agent and generation; none while the host examines the HOME.
 type Verdicts = BTreeMap<(AgentId, u64), Option<bool>>;
 
 #[derive(Default)]

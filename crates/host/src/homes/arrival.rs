@@ -18,7 +18,7 @@ use fleet_proto::{
     v1::home_policy::Mode,
 };
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, Owner, Start, limits::HOME_AGE_MAX_S};
+use fleet_types::{AgentId, Owner, Start, StateNumber, limits::HOME_AGE_MAX_S};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
@@ -102,8 +102,11 @@ impl NodeHomes {
         }
         let [home, copy] = self.standings(agent, uid);
         let copy = copy.filter(|copy| follows(assignment) || copy.owner == Owner::Present);
+        let lacks_chosen =
+            || follows(assignment) && !self.has_chosen_state(agent, uid, assignment.home_number);
         let start = match source {
             Some(_) => Start::Copy,
+            None if lacks_chosen() => Start::Lost,
             None => Start::with(home, copy, generation, has_run).expecting(assignment.expects_home),
         };
         let is_damaged = || {
@@ -143,6 +146,16 @@ impl NodeHomes {
         (assignment.home_source.is_some() || assignment.expects_home)
             && self.home_label(agent) != label
             && self.starts.last(agent) != label
+    }
+
+    /// Returns the number of the HOME in which the agent has run under this assignment.
+    pub(crate) fn home_number(
+        &self,
+        agent: &AgentId,
+        assignment: &Assignment,
+    ) -> Option<StateNumber> {
+        let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
+        (self.home_label(agent) == Some(label)).then(|| self.numbers.last(agent, label.generation))
     }
 
     fn install_copy(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {

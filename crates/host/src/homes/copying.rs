@@ -96,6 +96,7 @@ impl Remote<'_> {
             inherits: self.replaces_newer,
             is_first: false,
             copy_number: None,
+            number_min: self.source.number_min,
             refuses_damage: self.source.refuses_damage,
             takes_hard_links: abilities.takes_hard_links,
             takes_extended_attributes: abilities.takes_extended_attributes,

@@ -1,22 +1,30 @@
 //! Hands out the numbers of the states of the HOMEs on this node.
 
+#[cfg(test)]
+mod tests;
+
 use std::{
     collections::BTreeMap,
     fs::File,
     io,
     sync::{
-        Mutex, MutexGuard,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
 use fleet_home::HomeStore;
-use fleet_types::{AgentId, Gap, Numbering, StateNumber};
+use fleet_proto::{convert::host::parse_state_number, host};
+use fleet_types::{AgentId, Gap, Numbering, Owner, StateNumber};
+
+use crate::homes::{demands::Run, table::NodeHomes};
 
 /// The numberings of all HOMEs, as they are on disk.
 #[derive(Default)]
 pub(crate) struct Numbers {
     all: Mutex<BTreeMap<AgentId, Numbering>>,
+    /// For each HOME, the generation and epoch whose first acknowledgement is noted on disk.
+    noted: Mutex<BTreeMap<AgentId, StateNumber>>,
     /// The node's epoch. No node may read a HOME before the leader has named the epoch.
     epoch: AtomicU64,
 }
@@ -24,6 +32,10 @@ pub(crate) struct Numbers {
 impl Numbers {
     fn all(&self) -> MutexGuard<'_, BTreeMap<AgentId, Numbering>> {
         self.all.lock().expect("no holder panics")
+    }
+
+    fn noted(&self) -> MutexGuard<'_, BTreeMap<AgentId, StateNumber>> {
+        self.noted.lock().expect("no holder panics")
     }
 
     pub(crate) fn set_epoch(&self, epoch: u64) {
@@ -36,11 +48,25 @@ impl Numbers {
 
     /// Reads the numbering of a HOME again. This blocks.
     pub(super) fn reread(&self, agent: &AgentId, store: &HomeStore) {
+        self.noted().remove(agent);
         let mut all = self.all();
         match store.numbering() {
             Some(numbering) => all.insert(agent.clone(), numbering),
             None => all.remove(agent),
         };
+    }
+
+    /// Returns the number of a HOME of `generation`.
+    pub(crate) fn last(&self, agent: &AgentId, generation: u64) -> StateNumber {
+        let last: Option<StateNumber> = self.all().get(agent).map(|it| it.last);
+        let (epoch, round) = last.unwrap_or_default().within(generation);
+        StateNumber { generation, epoch, round }
+    }
+
+    /// Returns epoch and round of [`Numbering::acknowledged`] for the state `number` of a HOME.
+    pub(crate) fn acknowledged(&self, agent: &AgentId, number: StateNumber) -> (u64, u64) {
+        let latest: Option<StateNumber> = self.all().get(agent).map(|it| it.acknowledged);
+        latest.unwrap_or_default().min(number).within(number.generation)
     }
 
     /// Returns the gaps of a HOME of `generation`.
@@ -60,5 +86,60 @@ impl Numbers {
         let numbering: &mut Numbering = all.get_mut(agent).ok_or(io::ErrorKind::NotFound)?;
         let number: StateNumber = numbering.next(self.present(generation));
         Ok((number, store.write_numbering(numbering)?))
+    }
+
+    /// Writes to disk that an acknowledgement leaves a HOME. This blocks.
+    fn acknowledge(
+        &self,
+        agent: &AgentId,
+        store: &HomeStore,
+        present: StateNumber,
+    ) -> io::Result<()> {
+        let file: File = {
+            let mut all = self.all();
+            let numbering: &mut Numbering = all.get_mut(agent).ok_or(io::ErrorKind::NotFound)?;
+            numbering.acknowledge(present);
+            store.write_numbering(numbering)?
+        };
+        file.sync_data()?;
+        self.noted().insert(agent.clone(), present);
+        Ok(())
+    }
+}
+
+impl NodeHomes {
+    /// Returns when the numbering on disk says that an acknowledgement has left in this epoch.
+    pub(crate) async fn note_acknowledgement(self: &Arc<Self>, (agent, generation): &Run) {
+        let present: StateNumber = self.numbers.present(*generation);
+        if self.numbers.noted().get(agent) == Some(&present) {
+            return;
+        }
+        let homes: Arc<Self> = self.clone();
+        let id: AgentId = agent.clone();
+        let noting = move || homes.numbers.acknowledge(&id, &homes.of(&id), present);
+        // A full disk must not hold answers back, and the list in the log names the epoch, too.
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(noting).await {
+            tracing::debug!(%agent, %error, "an acknowledgement is not noted beside its HOME");
+        }
+    }
+
+    /// Returns whether the newest state of the agent with this `uid` has the writes of the state
+    /// that the leader has `chosen`.
+    pub(super) fn has_chosen_state(
+        &self,
+        agent: &AgentId,
+        uid: u32,
+        chosen: Option<host::StateNumber>,
+    ) -> bool {
+        let chosen: StateNumber = chosen.map(parse_state_number).unwrap_or_default();
+        let [home, copy] = self.standings(agent, uid);
+        let Some(newest) = home.max(copy).filter(|it| it.owner == Owner::Present) else {
+            return chosen == StateNumber::default();
+        };
+        if copy > home {
+            return self.copy(agent).is_some_and(|it| it.label.number() >= chosen);
+        }
+        let gaps: Vec<Gap> = self.numbers.gaps(agent, newest.generation);
+        self.numbers.last(agent, newest.generation).includes(chosen, &gaps)
     }
 }

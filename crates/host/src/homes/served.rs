@@ -41,7 +41,9 @@ impl NodeHomes {
             generation_min: start.generation_min,
             is_for_start: start.inherits,
         };
-        if !fetch.is_met_by(home.max(copy), || last().map(|last| last.generation)) {
+        if !fetch.is_met_by(home.max(copy), || last().map(|last| last.generation))
+            || !self.has_chosen_state(agent, start.uid, start.number_min)
+        {
             let why = format!("node {} does not have the HOME of agent {agent}", self.node);
             return Err(status(Code::FailedPrecondition, HOME_MISSING, why, &[]));
         }

@@ -14,7 +14,7 @@ use fleet_proto::{
     convert::host::{agent_key, gap, parse_agent},
     host::{AgentKey, HomeReport, HomeSource},
 };
-use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
+use fleet_types::{AgentId, Descent, NodeId, Owner, Standing, StateNumber};
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
@@ -352,6 +352,9 @@ impl NodeHomes {
         for (agent, Known { home, origin, copy }) in &known {
             let key = Some(agent_key(agent));
             if let Some(HomeLabel { uid, generation }) = *home {
+                let number: StateNumber = self.numbers.last(agent, generation);
+                let (acknowledged_epoch, acknowledged_round) =
+                    self.numbers.acknowledged(agent, number);
                 reports.push(HomeReport {
                     agent: key.clone(),
                     uid,
@@ -360,6 +363,10 @@ impl NodeHomes {
                     is_damaged: self.is_home_damaged(agent),
                     is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
+                    epoch: number.epoch,
+                    round: number.round,
+                    acknowledged_epoch,
+                    acknowledged_round,
                     gaps: self.numbers.gaps(agent, generation).into_iter().map(gap).collect(),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
                     ..HomeReport::default()
@@ -375,6 +382,8 @@ impl NodeHomes {
                     is_copy: true,
                     epoch: label.epoch,
                     round: label.round,
+                    acknowledged_epoch: label.acknowledged.0,
+                    acknowledged_round: label.acknowledged.1,
                     r#final: label.is_final,
                     age_ms: u64::try_from(synced.elapsed().as_millis()).unwrap_or(u64::MAX),
                     bytes: label.bytes,

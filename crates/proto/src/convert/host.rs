@@ -71,6 +71,7 @@ pub fn assignment(
         token,
         revision: agent.revision.0,
         expects_home: placement.expects_home,
+        home_number: Some(state_number(placement.home_number)),
         home_source,
         secrets: None,
         file_sets: file_sets.filter(|digest| !digest.is_empty()).map(str::to_owned).collect(),

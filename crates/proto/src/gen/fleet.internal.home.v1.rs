@@ -175,6 +175,9 @@ pub struct SyncStart {
     /// of that copy. Absent if the HOME may replace the copy anyway.
     #[prost(message, optional, tag = "32")]
     pub copy_number: ::core::option::Option<super::super::host::v1::StateNumber>,
+    /// The call fails with the reason HOME_MISSING if the node's newest state lacks this state.
+    #[prost(message, optional, tag = "33")]
+    pub number_min: ::core::option::Option<super::super::host::v1::StateNumber>,
 }
 impl ::prost::Name for SyncStart {
     const NAME: &'static str = "SyncStart";
@@ -469,6 +472,12 @@ pub struct SyncEnd {
     /// `round` of the number of this state; 0 if the state has no number.
     #[prost(uint64, tag = "32")]
     pub round: u64,
+    /// The latest epoch in which an acknowledgement had left the HOME at the time of this state.
+    #[prost(uint64, tag = "33")]
+    pub acknowledged_epoch: u64,
+    /// The last round of that epoch which this state has.
+    #[prost(uint64, tag = "34")]
+    pub acknowledged_round: u64,
 }
 impl ::prost::Name for SyncEnd {
     const NAME: &'static str = "SyncEnd";

@@ -230,6 +230,9 @@ pub struct Assignment {
     /// HOME then, and does not start the agent with an empty one.
     #[prost(bool, tag = "50")]
     pub expects_home: bool,
+    /// Number of the chosen state. The host reports a missing HOME if its own state lacks that one.
+    #[prost(message, optional, tag = "1300")]
+    pub home_number: ::core::option::Option<StateNumber>,
     /// Digests of the file sets that the agent gets. A later set wins over an earlier one.
     #[prost(string, repeated, tag = "80")]
     pub file_sets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -327,6 +330,9 @@ pub struct HomeSource {
     /// loss. Absent while the log cannot record such a loss.
     #[prost(message, optional, tag = "7")]
     pub given_up: ::core::option::Option<StateNumber>,
+    /// The value for `SyncStart.number_min`.
+    #[prost(message, optional, tag = "8")]
+    pub number_min: ::core::option::Option<StateNumber>,
 }
 impl ::prost::Name for HomeSource {
     const NAME: &'static str = "HomeSource";
@@ -789,6 +795,9 @@ pub struct Observation {
     /// True if the agent is gone, and the host has not fetched its HOME from `home_source` yet.
     #[prost(bool, tag = "30")]
     pub has_not_arrived: bool,
+    /// Number of the HOME of an agent that is gone.
+    #[prost(message, optional, tag = "1300")]
+    pub home_number: ::core::option::Option<StateNumber>,
     /// True while an agent that does one turn at a time has an open message.
     #[prost(bool, tag = "60")]
     pub is_in_chat: bool,
@@ -1464,15 +1473,21 @@ pub struct HomeReport {
     /// The node reads this copy back for a planned move.
     #[prost(bool, tag = "1203")]
     pub is_being_checked: bool,
-    /// `epoch` of the StateNumber of a copy.
+    /// `epoch` of the StateNumber of this state.
     #[prost(uint64, tag = "1300")]
     pub epoch: u64,
-    /// `round` of the StateNumber of a copy; 0 if the copy has no number.
+    /// `round` of the StateNumber of this state; 0 if the state has no number.
     #[prost(uint64, tag = "1301")]
     pub round: u64,
     /// The numbers that a HOME has skipped.
     #[prost(message, repeated, tag = "1302")]
     pub gaps: ::prost::alloc::vec::Vec<Gap>,
+    /// The latest epoch in which an acknowledgement had left the HOME at the time of this state.
+    #[prost(uint64, tag = "1303")]
+    pub acknowledged_epoch: u64,
+    /// The last round of that epoch which this state has.
+    #[prost(uint64, tag = "1304")]
+    pub acknowledged_round: u64,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";

@@ -2517,6 +2517,9 @@ pub struct PlacementRecord {
     /// True if the leader has chosen a HOME or copy on the node itself.
     #[prost(bool, tag = "50")]
     pub expects_home: bool,
+    /// Number of the state that the leader has chosen; absent if it is unknown.
+    #[prost(message, optional, tag = "1300")]
+    pub home_number: ::core::option::Option<StateNumber>,
     /// Node that an operator has chosen for the agent; absent for none.
     #[prost(uint64, optional, tag = "260")]
     pub chosen: ::core::option::Option<u64>,
@@ -4457,6 +4460,9 @@ pub struct CopyList {
     /// The HOME of that generation is gone, or has gone back.
     #[prost(bool, tag = "5")]
     pub is_home_lost: bool,
+    /// The highest number of that generation with which the agent has been placed since.
+    #[prost(message, optional, tag = "6")]
+    pub chosen: ::core::option::Option<StateNumber>,
 }
 impl ::prost::Name for CopyList {
     const NAME: &'static str = "CopyList";
@@ -5126,6 +5132,9 @@ pub struct Move {
     /// The agent may continue without writes that it has acknowledged. Since rules 12.
     #[prost(bool, tag = "5")]
     pub may_lose: bool,
+    /// Number of the state on `home_node`. Since rules 13.
+    #[prost(message, optional, tag = "6")]
+    pub home_number: ::core::option::Option<StateNumber>,
 }
 impl ::prost::Name for Move {
     const NAME: &'static str = "Move";
@@ -5678,6 +5687,9 @@ pub struct ConfirmStopped {
     /// True if the node has not fetched the agent's HOME yet, so that the agent never ran there.
     #[prost(bool, tag = "6")]
     pub has_not_arrived: bool,
+    /// Number of the HOME that the node hands over. Since rules 13.
+    #[prost(message, optional, tag = "7")]
+    pub home_number: ::core::option::Option<StateNumber>,
 }
 impl ::prost::Name for ConfirmStopped {
     const NAME: &'static str = "ConfirmStopped";

@@ -220,6 +220,7 @@ pub fn operations() -> Vec<Op> {
             epoch: Epoch(4),
             next: Some(NodeId(1)),
             has_not_arrived: false,
+            home_number: fleet_types::StateNumber::default(),
         }),
         Op::SetPlacementPolicy(core::SetPlacementPolicy { policy: placement_policy() }),
         Op::EvictAgents(core::EvictAgents {
@@ -308,6 +309,7 @@ pub fn operations_of_rules_9() -> Vec<Op> {
             epoch,
             next: None,
             has_not_arrived: true,
+            home_number: fleet_types::StateNumber::default(),
         }),
         Op::PurgeHome(core::PurgeHome { agent: agent() }),
         Op::ConfirmPurged(core::ConfirmPurged { node, epoch, purged: vec![(agent(), 2_000_001)] }),

@@ -2,7 +2,8 @@
 //! The claims with parts and the lists of keepers are of rules 13.
 
 use fleet_core::{
-    Cause, EvictAgents, HomePlan, MovePolicy, Operation as Op, PlaceAgents, Record, SetMovePolicy,
+    Cause, ConfirmStopped, EvictAgents, HomePlan, HomeSource, MovePolicy, Operation as Op,
+    PlaceAgents, Record, SetMovePolicy,
     commands::{
         ClaimFleets, NewList, NewerState, NoteNewerStates, NoteWrites, RevokeLease, SetBans,
         SetCompatibility, SetCopyLists, WantedClaim, WritesNote,
@@ -54,18 +55,20 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
     });
     changed
         .chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
-        .chain(records_with_lists())
+        .chain(records_with_lists(StateNumber::default()))
+        .chain(records_with_lists(NUMBER).filter(|it| matches!(it, Record::Agent(_))))
 }
 
 const NUMBER: StateNumber = StateNumber { generation: 3, epoch: 2, round: 38 };
 
-fn records_with_lists() -> impl Iterator<Item = Record> {
+fn records_with_lists(chosen: StateNumber) -> impl Iterator<Item = Record> {
     let list = CopyList {
         generation: Generation(3),
         epoch: Epoch(2),
         stamp: 9,
         nodes: vec![NodeId(6)],
         is_home_lost: true,
+        chosen,
     };
     let writes = Writes {
         list: Some(list),
@@ -76,7 +79,10 @@ fn records_with_lists() -> impl Iterator<Item = Record> {
     super::records().into_iter().filter_map(move |mut record| {
         match &mut record {
             Record::Node(node) => node.is_revoked = true,
-            Record::Agent(agent) => agent.writes = Some(writes.clone().into()),
+            Record::Agent(agent) => {
+                agent.writes = Some(writes.clone().into());
+                agent.placement.iter_mut().for_each(|it| it.home_number = chosen);
+            }
             _ => return None,
         }
         Some(record)
@@ -86,6 +92,8 @@ fn records_with_lists() -> impl Iterator<Item = Record> {
 pub fn operations() -> Vec<Op> {
     let note = |note| Op::NoteWrites(NoteWrites { agents: vec![(agent(), Generation(3))], note });
     let homes = HomePlan { losses: [agent()].into(), ..HomePlan::default() };
+    let source = HomeSource { node: NodeId(6), behind_ms: 0, number: NUMBER };
+    let numbered = HomePlan { sources: [(agent(), source)].into(), ..HomePlan::default() };
     let claim = |parts| {
         let wanted =
             WantedClaim { fleet: agent().fleet, digest: 7, compared_at: Revision(9), parts };
@@ -131,5 +139,15 @@ pub fn operations() -> Vec<Op> {
             }],
         }),
         Op::RevokeLease(RevokeLease { node: NodeId(5), epoch: Epoch(2) }),
+        Op::PlaceAgents(PlaceAgents { moves: vec![(agent(), NodeId(6))], homes: numbered }),
+        Op::ConfirmStopped(ConfirmStopped {
+            agent: agent(),
+            generation: Generation(3),
+            node: NodeId(5),
+            epoch: Epoch(2),
+            next: Some(NodeId(6)),
+            has_not_arrived: false,
+            home_number: NUMBER,
+        }),
     ]
 }

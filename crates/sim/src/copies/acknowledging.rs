@@ -2,13 +2,13 @@
 
 use fleet_core::commands::{NewList, SetCopyLists};
 use fleet_supervision::acknowledgements::{Acknowledgements, Release};
-use fleet_types::{AgentClass, Generation};
+use fleet_types::{AgentClass, Generation, StateNumber};
 use rand::Rng;
 
 use super::{
     CALM_MS, Mistake, NODES_MAX, TIMING, World,
     disk::Writes,
-    machine::{Ask, Demand, Waiting},
+    machine::{Ask, Demand, Machine, Waiting},
     node_id,
 };
 
@@ -124,7 +124,11 @@ impl World {
         let is_waiting = !demand.waiting.is_empty();
         for (write, release) in released {
             // Without a round, the agent or its node must sync the write.
-            self.machines[node].disk[agent].home.iter_mut().for_each(|home| home.synced |= write);
+            let Machine { disk, epoch, .. } = &mut self.machines[node];
+            if let Some((home, epoch)) = disk[agent].home.as_mut().zip(*epoch) {
+                home.synced |= write;
+                home.numbering.acknowledge(StateNumber::start_of(home.generation, epoch.0));
+            }
             tell!(self, "a{agent} acknowledges {write} on n{}: {release:?}", node + 1);
             self.note_acknowledged(node, agent, write, release);
         }

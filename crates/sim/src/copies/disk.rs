@@ -85,6 +85,10 @@ pub(super) struct Home {
 }
 
 impl Home {
+    pub(super) fn number(&self) -> StateNumber {
+        self.numbering.last.max(StateNumber::start_of(self.generation, 0))
+    }
+
     pub(super) fn new(generation: u64, writes: Writes) -> Self {
         let numbering = Numbering::new(generation);
         Self { generation, numbering, writes, synced: writes, went_back: false }
@@ -95,6 +99,7 @@ impl Home {
 #[derive(Clone, Copy)]
 pub(super) struct Kept {
     pub(super) number: StateNumber,
+    pub(super) acknowledged: StateNumber,
     pub(super) writes: Writes,
     /// Set if the agent did not run during the round.
     pub(super) is_final: bool,
@@ -113,6 +118,7 @@ impl Kept {
     pub(super) fn empty(now_ms: u64) -> Self {
         Self {
             number: StateNumber::default(),
+            acknowledged: StateNumber::default(),
             writes: Writes::NONE,
             is_final: true,
             served_by: 0,

@@ -103,7 +103,9 @@ impl World {
         let agent = self.agent(agent);
         let generation_min = generation_min(agent, node_id(reader));
         let fetch = Fetch { generation: agent.generation.0, generation_min, is_for_start };
-        Source { node, fetch, given_up: agent.writes().given_up }
+        let placement = agent.placement.as_ref().filter(|_| is_for_start);
+        let number_min = placement.map(|it| it.home_number).unwrap_or_default();
+        Source { node, fetch, given_up: agent.writes().given_up, number_min }
     }
 
     fn assignment(&self, node: usize, agent: usize) -> Option<Assignment> {
@@ -113,6 +115,7 @@ impl World {
             generation: record.generation.0,
             source: placement.home.map(|from| self.source(agent, index_of(from), node, true)),
             expects_home: placement.expects_home,
+            home_number: placement.home_number,
             is_evicting: placement.evicting,
         })
     }
@@ -161,11 +164,13 @@ impl World {
         if let Some(source) = assignment.source.filter(|_| !has_run && fetched.is_none()) {
             return self.fetch(node, agent, source);
         }
+        let has_chosen = self.includes(node, agent, assignment.home_number);
         let machine = &mut self.machines[node];
         let files = &mut machine.disk[agent];
         let [home, copy] = files.standings();
         let start = match fetched {
             Some(_) => Start::Copy,
+            None if !has_chosen && !has_run => Start::Lost,
             None => Start::with(home, copy, generation, has_run).expecting(assignment.expects_home),
         };
         match start {

@@ -4,31 +4,20 @@
 //! still change its mind. The judge reads the log only to learn when the cluster decides, which
 //! losses it names, and which keepers it could have relied on.
 //!
-//! The tally counts each stated limit of the design under a name that begins with "excused". Names
-//! that begin with "open fault" count broken promises whose cause is known, and is not mended yet.
-//! Such a world goes on, so that a search with random seeds fails only for a new fault.
+//! The tally counts each stated limit of the design under a name that begins with "excused".
 
 use fleet_supervision::acknowledgements::Release;
-use fleet_types::{AgentClass, Epoch, Gap, Generation, NodeId, StateNumber, Timestamp};
+use fleet_types::{AgentClass, Epoch, Generation, NodeId, Timestamp};
 
 use super::{
     NODES_MAX, World,
-    disk::{Files, Kept, Writes},
+    disk::{Files, Writes},
     index_of,
 };
 
-/// Time for which a node must have been reachable before a decision, so that its report is there.
+/// Time before a decision since which a node must have been reachable with a write, so that its
+/// report on that write is there.
 const NOTICE_MS: u64 = 2_000;
-
-// Cases in which a named loss includes writes that a reachable node has.
-const STICKY_RETURNS: &str = "open fault: a sticky agent returned to a copy after it acknowledged";
-const STRICT_RETURNS: &str = "open fault: a strict agent returned to a copy after it acknowledged";
-const COPY_OF_OLD_HOME: &str = "open fault: a copy of an old HOME outranked an unlisted copy";
-const BOTH_WENT_BACK: &str = "open fault: the listed copy went further back than the HOME";
-const LIST_OUTRANKS: &str = "excused: a listed copy outranked a sticky agent's later copy";
-// Cases in which such a loss may also lack its name.
-const LISTED_WENT_BACK: &str = "open fault: a listed copy that went back outranked a later copy";
-const CHOICE_WENT_BACK: &str = "open fault: the chosen state went back before the start";
 
 fn union(all: impl IntoIterator<Item = Writes>) -> Writes {
     all.into_iter().fold(Writes::NONE, |union, writes| union | writes)
@@ -46,10 +35,10 @@ pub(super) struct Account {
     /// For each node, the writes that it had at a decision since the latest acknowledgement. The
     /// node has been reachable ever since.
     offered: [Writes; NODES_MAX],
+    /// For each node, the time of the latest round that brought it writes, and those writes.
+    gained: [(u64, Writes); NODES_MAX],
     /// The writes that no reachable node had at such a decision.
     out_of_reach: Writes,
-    /// The writes that the leader could not rank rightly at such a decision, with the reason.
-    limits: Vec<(&'static str, Writes)>,
     /// True if the log has named a loss since the latest acknowledgement.
     is_named: bool,
     /// True if an operator has accepted any copy since the latest acknowledgement.
@@ -58,8 +47,6 @@ pub(super) struct Account {
     erased: [Writes; NODES_MAX],
     /// For each node, those of these writes that an old image lacks.
     taken_back: [Writes; NODES_MAX],
-    /// The writes that a HOME which went back has acknowledged without a listed keeper.
-    unlisted: Writes,
     /// The writes that no copy has had since the fault of a disk.
     uncopied: Writes,
     /// Writes that a HOME lost when it went back. The log must name them once their copy returns.
@@ -102,10 +89,6 @@ impl World {
     /// Notes that a node has an empty disk, or an old image instead of its `former` disk.
     pub(super) fn note_disk_fault(&mut self, node: usize, former: &[Files]) {
         for agent in self.agents() {
-            let record = self.agent(agent);
-            let source = record.placement.as_ref().map(|it| index_of(it.home.unwrap_or(it.node)));
-            let is_chosen =
-                source == Some(node) && self.accounts[agent].started != record.generation.0;
             let account = &mut self.accounts[agent];
             let copied = union(self.machines.iter().map(|machine| machine.disk[agent].in_copy()));
             account.uncopied |= account.owed - copied;
@@ -116,16 +99,17 @@ impl World {
             let has_state = files.home.is_some() || files.copy.is_some();
             if has_state {
                 account.taken_back[node] |= account.erased[node] - files.in_newest();
-                account
-                    .limits
-                    .extend(is_chosen.then_some((CHOICE_WENT_BACK, account.taken_back[node])));
             }
         }
     }
 
-    pub(super) fn note_copy(&mut self, node: usize, agent: usize) {
+    /// Notes that a round has replaced a copy with the `former` writes.
+    pub(super) fn note_copy(&mut self, node: usize, agent: usize, former: Writes) {
         let copied = self.machines[node].disk[agent].in_copy();
         let account = &mut self.accounts[agent];
+        if !former.contains(copied) {
+            account.gained[node] = (self.now_ms, copied - former);
+        }
         account.taken_back[node] = account.taken_back[node] - copied;
         account.uncopied = account.uncopied - copied;
     }
@@ -150,18 +134,11 @@ impl World {
         if !missing.is_empty() {
             self.judge_loss(node, agent, missing);
         }
-        let machine = &self.machines[node];
-
         let account = &mut self.accounts[agent];
-        let is_unlisted = machine.notes[agent].untold.is_some() || release != Release::Copied;
-        if is_unlisted && machine.disk[agent].has_old_home() {
-            account.unlisted |= write;
-        }
         account.owed = (account.owed - missing) | write;
         account.lost |= missing;
         account.offered = Default::default();
         account.out_of_reach = Writes::NONE;
-        account.limits.clear();
         account.is_named = false;
         account.is_accepted = false;
         if release == Release::Copied {
@@ -177,21 +154,8 @@ impl World {
         let is_accepted = account.is_accepted && class == AgentClass::Sticky;
         let offered = union(account.offered) & missing;
         if !offered.is_empty() {
-            let returns = if class == AgentClass::Sticky { STICKY_RETURNS } else { STRICT_RETURNS };
-            let mut limits = account.limits.iter().copied().chain([(returns, account.unlisted)]);
-            match limits.find(|(_, writes)| writes.contains(offered)) {
-                Some((limit, _))
-                    if account.is_named
-                        || is_accepted
-                        || [CHOICE_WENT_BACK, LISTED_WENT_BACK].contains(&limit) =>
-                {
-                    self.tally.count(limit)
-                }
-                _ => {
-                    let seen = format!("the {class} a{agent} goes on without {offered}");
-                    self.fail("no write is lost while a reachable node has it", seen);
-                }
-            }
+            let seen = format!("the {class} a{agent} goes on without {offered}");
+            self.fail("no write is lost while a reachable node has it", seen);
         } else if account.is_named {
             self.tally.count("named losses");
         } else if is_accepted {
@@ -209,13 +173,10 @@ impl World {
             return self.fail("each loss is named", format!("a{agent} has lost {unexplained}"));
         }
         let copied = missing - account.uncopied;
-        let in_homes = union(self.machines.iter().map(|machine| machine.disk[agent].in_home()));
         if copied.is_empty() || !self.machines[node].disk[agent].has_old_home() {
             self.tally.count("excused: no node in reach knew that a disk went back");
-        } else if in_homes.contains(copied) {
-            self.tally.count("open fault: the copy that showed an old disk became a former HOME");
         } else {
-            account.unnamed |= copied - in_homes;
+            account.unnamed |= copied;
             self.tally.count("losses that a copy shows later");
         }
     }
@@ -258,43 +219,16 @@ impl World {
         let mut absent = self.accounts[agent].owed - self.machines[source].disk[agent].in_newest();
         for node in self.nodes() {
             if self.was_reachable(node, decided_ms) {
-                let writes = self.machines[node].disk[agent].in_any();
                 let account = &mut self.accounts[agent];
+                let (gained_ms, gained) = account.gained[node];
+                let unreported =
+                    if gained_ms + NOTICE_MS > decided_ms { gained } else { Writes::NONE };
+                let writes = self.machines[node].disk[agent].in_any() - unreported;
                 account.offered[node] |= writes - account.out_of_reach;
                 absent = absent - writes;
             }
         }
         self.accounts[agent].out_of_reach |= absent;
-        self.note_limits(agent, source, decided_ms);
-    }
-
-    /// Notes the writes that the state on `source` may lack although the leader has to favour it.
-    fn note_limits(&mut self, agent: usize, source: usize, decided_ms: u64) {
-        let taken_back = self.accounts[agent].taken_back;
-        if self.machines[source].epoch.is_none() {
-            self.accounts[agent].limits.push((CHOICE_WENT_BACK, taken_back[source]));
-        }
-        let list = self.agent(agent).writes().list.as_ref();
-        let Some((list, copy)) = list.zip(self.machines[source].disk[agent].copy) else { return };
-        let is_later = |copy: &Kept| {
-            copy.number.generation == list.generation.0 && copy.number.epoch > list.epoch.0
-        };
-        let files = || self.machines.iter().map(|machine| &machine.disk[agent]);
-        let listed = || list.nodes.iter().copied().map(index_of);
-        let mut limits = Vec::new();
-        if listed().any(|node| node == source) {
-            let in_old_homes = union(files().filter(|it| it.has_old_home()).map(Files::in_home));
-            limits.push((BOTH_WENT_BACK, taken_back[source] & in_old_homes));
-            let later =
-                union(files().filter_map(|it| it.copy).filter(is_later).map(|it| it.writes));
-            limits.push((LISTED_WENT_BACK, taken_back[source] & later));
-            limits.extend(
-                (self.class(agent) == AgentClass::Sticky).then_some((LIST_OUTRANKS, later)),
-            );
-        } else if is_later(&copy) && !listed().any(|node| self.was_reachable(node, decided_ms)) {
-            limits.push((COPY_OF_OLD_HOME, union(taken_back)));
-        }
-        self.accounts[agent].limits.extend(limits);
     }
 
     /// Judges a loss that the log names for an agent that continues with the state on `source`.
@@ -337,14 +271,8 @@ impl World {
         let Some(home) = home.filter(|it| it.writes.contains(account.owed | account.lost)) else {
             return;
         };
-        let generation = self.agent(agent).writes().given_up.generation;
-        let present = StateNumber::start_of(home.generation, 0);
-        let skips =
-            |gap: Gap| gap.after.generation < generation && generation < gap.before.generation;
         if home.went_back {
             self.tally.count("excused: an alarm for a HOME that lost unacknowledged writes");
-        } else if home.numbering.gaps_until(present).any(skips) {
-            self.tally.count("open fault: an alarm for a generation that acknowledged nothing");
         } else {
             self.fail("no named loss is false", format!("a{agent} has never lost a write"));
         }

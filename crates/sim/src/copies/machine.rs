@@ -15,6 +15,7 @@ pub(super) struct Assignment {
     /// The node from which the host fetches the HOME.
     pub(super) source: Option<Source>,
     pub(super) expects_home: bool,
+    pub(super) home_number: StateNumber,
     pub(super) is_evicting: bool,
 }
 
@@ -24,6 +25,8 @@ pub(super) struct Source {
     pub(super) node: usize,
     pub(super) fetch: Fetch,
     pub(super) given_up: StateNumber,
+    /// The state that the answer must include.
+    pub(super) number_min: StateNumber,
 }
 
 /// A node's call for a round, as the keeper remembers it.

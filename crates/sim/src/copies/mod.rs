@@ -95,11 +95,6 @@ impl Tally {
         other.0.iter().for_each(|(what, count)| *self.0.entry(what).or_default() += count);
     }
 
-    /// Returns the names of the known faults of the design that have broken a promise.
-    pub fn open_faults(&self) -> impl Iterator<Item = &'static str> {
-        self.0.keys().copied().filter(|what| what.starts_with("open fault"))
-    }
-
     fn count(&mut self, what: &'static str) {
         *self.0.entry(what).or_default() += 1;
     }

@@ -12,7 +12,11 @@ use fleet_core::{
 use fleet_types::{Epoch, Gap, Generation, Owner, Timestamp};
 use rand::Rng;
 
-use super::{Mistake, World, disk::Kept, index_of, node_id};
+use super::{
+    Mistake, World,
+    disk::{Home, Kept},
+    index_of, node_id,
+};
 
 /// Pause between the regular calls to a host.
 pub(super) const CALL_PAUSE_MS: u64 = 4_000;
@@ -26,8 +30,8 @@ const PATIENCE_MS: u64 = 20_000;
 
 /// A host's report on one agent.
 struct Found {
-    /// The generation and the gaps of the HOME.
-    home: Option<(u64, Vec<Gap>)>,
+    /// The HOME with its gaps.
+    home: Option<(Home, Vec<Gap>)>,
     copy: Option<Kept>,
 
     /// The generation whose HOME is missing, and the time until which the agent may have run.
@@ -93,7 +97,7 @@ impl World {
         let notes = machine.notes[agent];
         let left_ms = |it: u64| if notes.started == Some(it) { notes.ran_ms } else { self.now_ms };
         Found {
-            home: files.home.as_ref().map(|home| (home.generation, self.gaps(node, agent))),
+            home: files.home.as_ref().map(|home| (home.clone(), self.gaps(node, agent))),
             copy: files.copy,
 
             missing: memory.missing.map(|generation| (generation, left_ms(generation))),
@@ -135,7 +139,7 @@ impl World {
             return;
         };
         let generation = record.generation;
-        let has_arrived = found.home.as_ref().is_some_and(|home| home.0 == generation.0);
+        let has_arrived = found.home.as_ref().is_some_and(|(it, _)| it.generation == generation.0);
         let is_stranded =
             !has_arrived && placement.home.is_some_and(|from| !self.is_active(index_of(from)));
         let missing = found.missing.filter(|it| it.0 == generation.0).map(|it| Timestamp(it.1));
@@ -167,7 +171,17 @@ impl World {
         // Without a next node, the leader chooses among all states.
         let must_choose = has_not_arrived && self.marked(agent).iter().any(is_behind);
         let next = Planner::beside_moves(&self.state).arrive(record).filter(|_| !must_choose);
-        let confirm = ConfirmStopped { agent: id, generation, node, epoch, next, has_not_arrived };
+        let home = self.report_on(index_of(node), agent).and_then(|it| it.home.as_ref());
+        let home_number = home.map(|(it, _)| it.number()).unwrap_or_default();
+        let confirm = ConfirmStopped {
+            agent: id,
+            generation,
+            node,
+            epoch,
+            next,
+            has_not_arrived,
+            home_number,
+        };
         self.propose(Operation::ConfirmStopped(confirm));
     }
 
@@ -183,7 +197,7 @@ impl World {
         let record = self.agent(agent);
         let Some(node) = self.place_of(agent) else { return false };
         let home = self.report_on(node, agent).and_then(|found| found.home.as_ref());
-        let Some((_, gaps)) = home.filter(|home| home.0 == record.generation.0) else {
+        let Some((_, gaps)) = home.filter(|(it, _)| it.generation == record.generation.0) else {
             return false;
         };
         match lists::find_setback(record, &self.known(agent), gaps) {
@@ -214,14 +228,20 @@ impl World {
                 is_final: false,
                 current: Timestamp(self.now_ms),
                 round: (0, 0),
+                acknowledged: (0, 0),
                 is_behind: false,
             };
-            known.extend(found.home.as_ref().map(|it| home(it.0)));
+            known.extend(found.home.as_ref().map(|(it, _)| KnownHome {
+                round: it.numbering.last.within(it.generation),
+                acknowledged: it.numbering.acknowledged.within(it.generation),
+                ..home(it.generation)
+            }));
             known.extend(found.copy.map(|copy| KnownHome {
                 is_copy: true,
                 is_final: copy.is_final,
                 current: Timestamp(copy.believed_ms),
                 round: (copy.number.epoch, copy.number.round),
+                acknowledged: copy.acknowledged.within(copy.number.generation),
                 ..home(copy.number.generation)
             }));
         }
@@ -234,8 +254,10 @@ impl World {
     /// Like [`World::known`], with marks on the states that are behind.
     fn marked(&self, agent: usize) -> Vec<KnownHome> {
         let mut known = self.known(agent);
-        for (_, gaps) in self.nodes().filter_map(|it| self.report_on(it, agent)?.home.as_ref()) {
-            lists::mark_behind(self.agent(agent), &mut known, gaps);
+        for node in self.nodes() {
+            if let Some((_, gaps)) = self.report_on(node, agent).and_then(|it| it.home.as_ref()) {
+                lists::mark_behind(self.agent(agent), &mut known, node_id(node), gaps);
+            }
         }
         known
     }
@@ -267,7 +289,7 @@ impl World {
             let mut known = self.marked(agent);
             if self.has(Mistake::OrdersByAge) {
                 let copies = known.iter_mut().filter(|it| it.is_copy);
-                copies.for_each(|copy| copy.round = (0, copy.current.0));
+                copies.for_each(|it| [it.round, it.acknowledged] = [(0, it.current.0); 2]);
             }
             homes.known.insert(self.names[agent].clone(), known);
         }

@@ -26,12 +26,23 @@ impl World {
         home.numbering.gaps_until(StateNumber::start_of(home.generation, epoch.0)).collect()
     }
 
+    /// Returns whether the newest state of an agent on a node has the writes of the state `earlier`.
+    pub(super) fn includes(&self, node: usize, agent: usize, earlier: StateNumber) -> bool {
+        let files = &self.machines[node].disk[agent];
+        let [home, copy] = files.standings();
+        match files.home.as_ref().filter(|_| home >= copy) {
+            _ if self.has(Mistake::TrustsOldDisks) => true,
+            Some(home) => home.number().includes(earlier, &self.gaps(node, agent)),
+            None => files.copy.map(|it| it.number).unwrap_or_default() >= earlier,
+        }
+    }
+
     /// Answers a reader's request for the newest state of an agent.
     pub(super) fn serve(
         &mut self,
         reader: usize,
         agent: usize,
-        Source { node, fetch, given_up }: Source,
+        Source { node, fetch, given_up, number_min }: Source,
     ) -> Result<Kept, Refusal> {
         self.end_leases(node);
         let machine = &self.machines[node];
@@ -42,7 +53,9 @@ impl World {
         let (daemon, epoch) =
             machine.daemon.zip(machine.epoch).filter(|_| is_heard).ok_or(Refusal::Silent)?;
         let [home, copy] = machine.disk[agent].standings();
-        if !fetch.is_met_by(home.max(copy), || machine.notes[agent].started) {
+        if !fetch.is_met_by(home.max(copy), || machine.notes[agent].started)
+            || !self.includes(node, agent, number_min)
+        {
             return Err(Refusal::Missing);
         }
         if let Some(copy) = machine.disk[agent].copy.filter(|_| copy > home) {
@@ -71,10 +84,18 @@ impl World {
         };
         home.synced = home.writes;
         let writes = home.writes;
+        let acknowledged = home.numbering.acknowledged.min(number);
         if base.is_some() {
             self.confirm(Ask { node, daemon, generation, request: 0 }, agent, reader);
         }
-        Ok(Kept { number, writes, is_final, served_by: daemon, ..Kept::empty(now_ms) })
+        Ok(Kept {
+            number,
+            acknowledged,
+            writes,
+            is_final,
+            served_by: daemon,
+            ..Kept::empty(now_ms)
+        })
     }
 
     /// Delivers a node's call for a round.
@@ -130,7 +151,7 @@ impl World {
             let writes = state.writes;
             tell!(self, "n{} keeps a{agent} {generation}.{epoch}.{round} {writes}", keeper + 1);
         }
-        self.note_copy(keeper, agent);
+        self.note_copy(keeper, agent, former.map(|it| it.writes).unwrap_or_default());
         true
     }
 

@@ -57,6 +57,7 @@ impl Disk {
     pub(super) fn reports(&self, node: NodeId, present: u32) -> Vec<KnownHome> {
         let report = |(held, is_copy): (&Held, bool)| KnownHome {
             round: (0, 0),
+            acknowledged: (0, 0),
             is_behind: false,
             node,
             owner: held.standing(present).owner,

@@ -338,6 +338,7 @@ impl World {
                 epoch,
                 next: placement.next,
                 has_not_arrived: machine.started != Some(label),
+                home_number: fleet_types::StateNumber::default(),
             };
             self.commit(Operation::ConfirmStopped(stop));
         } else if machine.cut_at.is_none() && !machine.is_running {

@@ -114,6 +114,7 @@ impl World {
                 epoch: self.state.nodes()[&node].epoch,
                 next: None,
                 has_not_arrived: false,
+                home_number: fleet_types::StateNumber::default(),
             })
         };
         if let Some(confirm) = self.state.agents().values().find_map(|agent| stopped(agent)) {

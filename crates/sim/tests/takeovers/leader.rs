@@ -53,6 +53,7 @@ impl World {
                 let Some(files) = files else { continue };
                 let home = KnownHome {
                     round: (0, 0),
+                    acknowledged: (0, 0),
                     is_behind: false,
                     node: machine.id,
                     owner: Owner::Present,
@@ -154,6 +155,7 @@ impl World {
             epoch: self.record(node).epoch,
             next: Planner::beside_moves(self.state).arrive(self.agent()),
             has_not_arrived,
+            home_number: fleet_types::StateNumber::default(),
         });
         match has_not_arrived {
             // The earlier choice still holds.

@@ -2,13 +2,16 @@
 //!
 //! An agent that was being deleted is gone now. An agent that was moving gets its next placement.
 
-use fleet_types::{AgentId, Epoch, Generation, NodeId, Timestamp};
+use fleet_types::{AgentId, Epoch, Generation, NodeId, StateNumber, Timestamp};
 
 use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents::keep_choice},
     model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
-    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE, needed_if},
+    rules::{
+        RULES_OF_COPY_LISTS, RULES_OF_DESCENT, RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE,
+        needed_if,
+    },
     state::State,
 };
 
@@ -27,11 +30,14 @@ pub struct ConfirmStopped {
     pub next: Option<NodeId>,
     /// Set if the node has not fetched the agent's HOME yet, so that the agent never ran there.
     pub has_not_arrived: bool,
+    /// Number of the HOME that the node hands over; zeros if the log stores none.
+    pub home_number: StateNumber,
 }
 
 impl Apply for ConfirmStopped {
     fn min_rules(&self) -> u32 {
         needed_if(self.has_not_arrived, RULES_OF_DESCENT)
+            .max(needed_if(self.home_number != StateNumber::default(), RULES_OF_COPY_LISTS))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -53,6 +59,7 @@ impl Apply for ConfirmStopped {
         // The newest HOME is still where the agent was to fetch it.
         let source = placement.home.or(placement.expects_home.then_some(self.node));
         let unfetched = source.filter(|_| self.has_not_arrived);
+        let number: StateNumber = unfetched.map_or(self.home_number, |_| placement.home_number);
         let former = agent.former;
         let chosen: Option<NodeId> = placement.chosen;
         let evidence = unfetched.map_or(Evidence::ConfirmedEmpty, |_| placement.evidence.clone());
@@ -76,7 +83,7 @@ impl Apply for ConfirmStopped {
             keep_choice(state, &self.agent, chosen);
         }
         if rules >= RULES_OF_HOME_COPIES && home_follows {
-            let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0 };
+            let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0, number };
             if rules >= RULES_OF_MOVES_IN_PLACE {
                 state.note_chosen_home(rules, &self.agent, Some(source), now);
             } else {

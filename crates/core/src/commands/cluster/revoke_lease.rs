@@ -8,7 +8,7 @@ use fleet_types::{AgentClass, Epoch, NodeId};
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Agent, Lifecycle, NodeStatus},
+    model::{Agent, Desired, Lifecycle, NodeStatus},
     rejection::Rejection,
     rules::RULES_OF_COPY_LISTS,
     state::State,
@@ -17,13 +17,12 @@ use crate::{
 /// Returns whether the log shows that the end of its node's lease costs an agent no acknowledged
 /// write.
 pub fn is_safe_to_fence(agent: &Agent) -> bool {
-    agent.spec.class != AgentClass::Strict
-        || agent.lifecycle != Lifecycle::Live
-        || agent
-            .writes()
-            .list
-            .as_ref()
-            .is_some_and(|it| it.generation.0 == 0 || !it.nodes.is_empty())
+    let is_copied = match &agent.writes().list {
+        Some(list) => list.generation.0 == 0 || !list.nodes.is_empty(),
+        // An agent from before release 0.7.0 that has never run gets no list.
+        None => agent.desired == Desired::Stopped && !agent.writes().are_uncopied,
+    };
+    is_copied || agent.spec.class != AgentClass::Strict || agent.lifecycle != Lifecycle::Live
 }
 
 /// Revokes the lease of a node.

@@ -47,7 +47,7 @@ impl SetCopyLists {
             epoch: self.epoch,
             stamp: self.stamp,
             nodes: new.nodes.clone(),
-            is_home_lost: false,
+            ..CopyList::default()
         }
     }
 

@@ -4,7 +4,7 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{
     AgentClass, AgentId, Epoch, Generation, HostList, Labels, NodeId, PortBlock, ResourceLimits,
-    Resources, Revision, RuntimeName, SecretName, Timestamp,
+    Resources, Revision, RuntimeName, SecretName, StateNumber, Timestamp,
 };
 
 use crate::{
@@ -265,6 +265,9 @@ pub struct Placement {
     /// Set when the leader has chosen a HOME or copy on the node itself, so that the host must not
     /// start the agent with an empty HOME.
     pub expects_home: bool,
+    /// Number of the state that the leader has chosen. A disk may go back before the start, so the
+    /// host takes no state that lacks this one.
+    pub home_number: StateNumber,
     /// Set when the node has lost the agent's HOME: the time until which the agent may have run in
     /// that HOME. Otherwise 0.
     pub home_lost: Timestamp,
@@ -296,6 +299,7 @@ impl Placement {
             placed,
             home,
             expects_home: false,
+            home_number: StateNumber::default(),
             chosen: None,
             home_lost,
         }

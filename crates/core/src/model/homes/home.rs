@@ -11,7 +11,7 @@ use fleet_types::{
 
 use crate::{
     model::PendingReason,
-    rules::{RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES, needed_if},
+    rules::{RULES_OF_COPY_LISTS, RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES, needed_if},
 };
 
 /// Decides with which HOME an agent starts on another node.
@@ -61,6 +61,8 @@ pub struct HomeSource {
     pub node: NodeId,
     /// Largest time by which this HOME is older than the newest one, in milliseconds.
     pub behind_ms: u64,
+    /// Number of the state; zeros if the log stores none.
+    pub number: StateNumber,
 }
 
 /// The keepers that have every write which an agent has acknowledged.
@@ -80,6 +82,9 @@ pub struct CopyList {
     /// True if the HOME of that generation is gone, or has gone back to an earlier state. For an exact
     /// agent, the next registration of its node ends that.
     pub is_home_lost: bool,
+    /// The highest number of that generation with which the agent has been placed since. A HOME with
+    /// a lower number has gone back.
+    pub chosen: StateNumber,
 }
 
 /// The record of where an agent's writes are, and of those that are at risk or lost.
@@ -141,7 +146,9 @@ pub struct HomePlan {
 impl HomePlan {
     /// Returns the oldest rules version whose voters can read this plan.
     pub(crate) fn min_rules(&self) -> u32 {
+        let has_numbers = self.sources.values().any(|it| it.number != StateNumber::default());
         needed_if(*self != Self::default(), RULES_OF_HOME_COPIES)
             .max(needed_if(!self.losses.is_empty(), RULES_OF_OUTCOMES))
+            .max(needed_if(has_numbers, RULES_OF_COPY_LISTS))
     }
 }

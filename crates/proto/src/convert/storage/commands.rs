@@ -3,7 +3,13 @@
 use fleet_core as core;
 use fleet_types::{AgentId, Epoch, FleetName, Generation, NodeId, PortBlock, Revision, Timestamp};
 
-use super::{backups, records::*, secret_commands::*, *};
+use super::{
+    backups,
+    moves::{get_moves, put_awaited, put_moves},
+    records::*,
+    secret_commands::*,
+    *,
+};
 use crate::convert::compatibility;
 use crate::storage as wire;
 
@@ -13,50 +19,6 @@ pub(super) fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
 
 pub(super) fn get_agent_ref(r: wire::AgentRef) -> Result<AgentId> {
     Ok(AgentId { fleet: parse("fleet", &r.fleet)?, agent: parse("agent", &r.agent)? })
-}
-
-fn put_moves(moves: &[(AgentId, NodeId)], homes: &core::HomePlan) -> Vec<wire::Move> {
-    let one = |(id, node): &(AgentId, NodeId)| {
-        let source = homes.sources.get(id);
-        wire::Move {
-            agent: Some(put_agent_ref(id)),
-            node: node.0,
-            home_node: source.map_or(0, |source| source.node.0),
-            may_lose: homes.losses.contains(id),
-            home_behind_ms: source.map_or(0, |source| source.behind_ms),
-        }
-    };
-    moves.iter().map(one).collect()
-}
-
-fn put_awaited(homes: &core::HomePlan) -> Vec<wire::AwaitedHome> {
-    let one = |(id, reason): (&AgentId, &core::PendingReason)| wire::AwaitedHome {
-        agent: Some(put_agent_ref(id)),
-        pending: put_pending(*reason),
-    };
-    homes.waiting.iter().map(one).collect()
-}
-
-/// Decodes moves, and the HOMEs of agents that move or wait.
-fn get_moves(
-    moves: Vec<wire::Move>,
-    awaited: Vec<wire::AwaitedHome>,
-) -> Result<(Vec<(AgentId, NodeId)>, core::HomePlan)> {
-    let (mut nodes, mut homes) = (Vec::with_capacity(moves.len()), core::HomePlan::default());
-    for moved in moves {
-        let agent = get_agent_ref(need("agent", moved.agent)?)?;
-        if let Some(node) = some_node(moved.home_node) {
-            let source = core::HomeSource { node, behind_ms: moved.home_behind_ms };
-            homes.sources.insert(agent.clone(), source);
-        }
-        homes.losses.extend(moved.may_lose.then(|| agent.clone()));
-        nodes.push((agent, NodeId(moved.node)));
-    }
-    for waiting in awaited {
-        let agent = get_agent_ref(need("agent", waiting.agent)?)?;
-        homes.waiting.insert(agent, get_pending(waiting.pending)?);
-    }
-    Ok((nodes, homes))
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm an operation")]
@@ -135,6 +97,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
             epoch: o.epoch.0,
             next: o.next.map_or(0, |node| node.0),
             has_not_arrived: o.has_not_arrived,
+            home_number: writes::put_number(o.home_number),
         }),
         Op::SetPlacementPolicy(o) => Wire::SetPlacementPolicy(put_placement_policy(&o.policy)),
         Op::EvictAgents(o) => Wire::EvictAgents(put_evict_agents(o)),
@@ -734,6 +697,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             epoch: Epoch(o.epoch),
             next: some_node(o.next),
             has_not_arrived: o.has_not_arrived,
+            home_number: writes::get_number(o.home_number),
         }),
         Wire::SetPlacementPolicy(o) => {
             Op::SetPlacementPolicy(core::SetPlacementPolicy { policy: get_placement_policy(o)? })

@@ -15,6 +15,7 @@ mod health;
 mod homes;
 mod keys;
 mod models;
+mod moves;
 mod notifiers;
 mod records;
 mod replacements;

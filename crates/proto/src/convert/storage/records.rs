@@ -407,6 +407,7 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
             parked_epoch: p.parked.as_ref().map_or(0, |parked| parked.1.0),
             restarted_ms: p.restarted.0,
             expects_home: p.expects_home,
+            home_number: super::writes::put_number(p.home_number),
             chosen: p.chosen.map(|node| node.0),
             home_node: p.home.map_or(0, |node| node.0),
             home_lost_ms: p.home_lost.0,
@@ -451,6 +452,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
             placed: Timestamp(p.placed_ms),
             home: some_node(p.home_node),
             expects_home: p.expects_home,
+            home_number: super::writes::get_number(p.home_number),
             chosen: p.chosen.map(NodeId),
             home_lost: Timestamp(p.home_lost_ms),
         })

@@ -13,11 +13,12 @@ use super::{
 };
 use crate::storage::{self as wire, note_writes::Run};
 
-fn put_number(StateNumber { generation, epoch, round }: StateNumber) -> wire::StateNumber {
-    wire::StateNumber { generation, epoch, round }
+pub(super) fn put_number(number: StateNumber) -> Option<wire::StateNumber> {
+    let StateNumber { generation, epoch, round } = number;
+    (number != StateNumber::default()).then_some(wire::StateNumber { generation, epoch, round })
 }
 
-fn get_number(number: Option<wire::StateNumber>) -> StateNumber {
+pub(super) fn get_number(number: Option<wire::StateNumber>) -> StateNumber {
     let wire::StateNumber { generation, epoch, round } = number.unwrap_or_default();
     StateNumber { generation, epoch, round }
 }
@@ -34,9 +35,10 @@ pub(super) fn put(writes: &Writes) -> wire::Writes {
             stamp: list.stamp,
             nodes: list.nodes.iter().map(|node| node.0).collect(),
             is_home_lost: list.is_home_lost,
+            chosen: put_number(list.chosen),
         }),
         newer_node: writes.newer_on.map(|node| node.0),
-        given_up: (writes.given_up != StateNumber::default()).then(|| put_number(writes.given_up)),
+        given_up: put_number(writes.given_up),
     }
 }
 
@@ -51,6 +53,7 @@ pub(super) fn get(writes: wire::Writes) -> Writes {
             stamp: list.stamp,
             nodes: list.nodes.into_iter().map(NodeId).collect(),
             is_home_lost: list.is_home_lost,
+            chosen: get_number(list.chosen),
         }),
         newer_on: writes.newer_node.map(NodeId),
         given_up: get_number(writes.given_up),
@@ -105,7 +108,7 @@ pub(super) fn put_newer(command: &NoteNewerStates) -> wire::NoteNewerStates {
         agent: Some(put_agent_ref(&state.agent)),
         generation: state.generation.0,
         node: state.node.0,
-        number: Some(put_number(state.number)),
+        number: put_number(state.number),
         is_loss: state.is_loss,
     });
     wire::NoteNewerStates { states: states.collect() }

@@ -60,7 +60,10 @@ impl World {
             is_untold: false,
             went_back: false,
         };
-        let start = self.start_on(node).expecting(placement.expects_home);
+        let start = match self.start_on(node).expecting(placement.expects_home) {
+            _ if !self.has_chosen_state(node) => Start::Lost,
+            start => start,
+        };
         let disk = &mut self.machines[node].disk;
         disk.home = Some(match start {
             Start::Home => Home { generation, ..disk.home.take().unwrap() },
@@ -71,6 +74,20 @@ impl World {
         disk.last_run = Some(generation);
         self.start_daemon(node);
         Some(())
+    }
+
+    /// Returns whether the newest state on a node has the state that the leader has chosen.
+    pub fn has_chosen_state(&self, node: usize) -> bool {
+        let chosen = self.agent().placement.as_ref().unwrap().home_number;
+        let disk = &self.machines[node].disk;
+        let copy = disk.copy.map(|it| it.number).unwrap_or_default();
+        match disk.home.as_ref().filter(|it| it.generation >= copy.generation) {
+            Some(home) => {
+                let number = home.numbering.last.max(StateNumber::start_of(home.generation, 0));
+                number.includes(chosen, &self.gaps(node))
+            }
+            None => copy >= chosen,
+        }
     }
 
     /// Returns the state with which the agent would start on a node.
@@ -148,7 +165,8 @@ impl World {
             Some(unchanged) => unchanged.number,
             None => home.numbering.next(present),
         };
-        let copy = KeptCopy { number, writes: home.writes, is_misdated: false };
+        let acknowledged = home.numbering.acknowledged.min(number);
+        let copy = KeptCopy { number, acknowledged, writes: home.writes, is_misdated: false };
         self.machines[keeper].disk.home = None;
         self.machines[keeper].disk.copy = Some(copy);
         let acknowledgements = &mut daemon.acknowledgements;
@@ -200,7 +218,12 @@ impl World {
             released.extend(release.map(|how| (held.write, how)));
             release.is_none()
         });
+        let id = self.machines[daemon.node].id;
         let home = self.machines[daemon.node].disk.home.as_mut().unwrap();
+        if !released.is_empty() {
+            let epoch = self.state.nodes()[&id].epoch;
+            home.numbering.acknowledge(StateNumber::start_of(home.generation, epoch.0));
+        }
         home.is_untold = daemon.acknowledgements.is_untold();
         // The daemon remembers no time now, so worlds that differ only in its clock are alike.
         if !daemon.acknowledgements.awaits_copy() {

@@ -44,9 +44,14 @@ impl World {
                 is_final: false,
                 current: START,
                 round: (0, 0),
+                acknowledged: (0, 0),
                 is_behind: false,
             };
-            known.extend(machine.disk.home.as_ref().map(|it| home_of(it.generation)));
+            known.extend(machine.disk.home.as_ref().map(|it| KnownHome {
+                round: it.numbering.last.within(it.generation),
+                acknowledged: it.numbering.acknowledged.within(it.generation),
+                ..home_of(it.generation)
+            }));
             known.extend(machine.disk.copy.map(|copy| KnownHome {
                 is_copy: true,
                 current: date(copy),
@@ -54,6 +59,7 @@ impl World {
                     true => (0, 0),
                     false => (copy.number.epoch, copy.number.round),
                 },
+                acknowledged: copy.acknowledged.within(copy.number.generation),
                 ..home_of(copy.number.generation)
             }));
         }
@@ -64,7 +70,7 @@ impl World {
     fn homes(&self, patience: Patience) -> Homes {
         let mut known = self.reported();
         for node in (0..NODES).filter(|it| self.machines[*it].is_heard) {
-            lists::mark_behind(self.agent(), &mut known, &self.gaps(node));
+            lists::mark_behind(self.agent(), &mut known, self.machines[node].id, &self.gaps(node));
         }
         let active = (0..NODES).filter(|it| self.is_active(*it)).map(|it| &self.machines[it]);
         let unheard = active.filter(|it| !it.is_heard);
@@ -278,6 +284,7 @@ impl World {
             epoch: self.record(node).epoch,
             next: None,
             has_not_arrived: false,
+            home_number: fleet_types::StateNumber::default(),
         }))
     }
 }

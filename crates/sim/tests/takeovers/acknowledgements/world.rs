@@ -28,6 +28,7 @@ pub struct Home {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeptCopy {
     pub number: StateNumber,
+    pub acknowledged: StateNumber,
     pub writes: Writes,
     /// True if a wrong calendar makes the copy look current.
     pub is_misdated: bool,

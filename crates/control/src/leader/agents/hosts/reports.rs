@@ -11,12 +11,12 @@ use fleet_core::{
     Parked, QuarantinePorts, RULES_OF_DESCENT, Rejection, ReleasePorts, ReportDoubleRun,
     ReportHomesLost, ReportParked, ReportRestarted, ReportVersions, Restarted, RunningVersion,
     State, are_ports_taken_anew, are_versions_new, is_parked_anew, is_restarted_anew,
-    is_without_version,
+    is_without_version, rules::RULES_OF_COPY_LISTS,
 };
 use fleet_proto::{
     convert::{
         api::port_block,
-        host::{agent_key, parse_agent},
+        host::{agent_key, parse_agent, parse_state_number},
     },
     host::{self, Observation},
     v1::{PortBlock, agent::State as AgentState},
@@ -65,6 +65,9 @@ impl Session {
             let (node, epoch, said) = (self.node, self.epoch, observation.clone());
             let has_not_arrived =
                 said.has_not_arrived && self.leader.raft.rules() >= RULES_OF_DESCENT;
+            let home_number =
+                said.home_number.filter(|_| self.leader.raft.rules() >= RULES_OF_COPY_LISTS);
+            let home_number = home_number.map(parse_state_number).unwrap_or_default();
             // If the HOME that the agent was to fetch has gone back, the leader chooses again.
             let must_choose = has_not_arrived
                 && self.leader.raft.read(|state| {
@@ -79,8 +82,15 @@ impl Session {
                 let moves = agent.lifecycle == Lifecycle::Live && !must_choose;
                 let next = moves.then(|| draft.planner.arrive(agent)).flatten();
                 let agent = agent.id.clone();
-                let confirm =
-                    ConfirmStopped { agent, generation, node, epoch, next, has_not_arrived };
+                let confirm = ConfirmStopped {
+                    agent,
+                    generation,
+                    node,
+                    epoch,
+                    next,
+                    has_not_arrived,
+                    home_number,
+                };
                 Ok(Operation::ConfirmStopped(confirm))
             });
             self.leader.proposer.commit(None, SMALL, build)

@@ -293,8 +293,10 @@ pub fn home_source(
     let permission = Permission { agent: &agent.id, uid: agent.uid, generation, reader };
     let generation_min = fleet_core::scheduler::homes::generation_min(agent, reader);
     let refuses_damage = agent.writes().accepted != agent.generation;
+    let own = agent.placement.as_ref().filter(|placement| placement.node == reader);
     Some(HomeSource {
         generation_min,
+        number_min: own.map(|placement| state_number(placement.home_number)),
         refuses_damage,
         given_up: given_up(state, agent),
         ..permit(state, secret, source, &permission)?
@@ -316,6 +318,7 @@ pub(super) fn permit(
         generation_min: None,
         refuses_damage: true,
         given_up: None,
+        number_min: None,
         permission: permission.sign(&permission::key(secret, source)),
     })
 }

@@ -52,13 +52,16 @@ impl Inner {
                     now.0.saturating_sub(age_ms).max(1)
                 }),
                 round: (report.epoch, report.round),
+                acknowledged: (report.acknowledged_epoch, report.acknowledged_round),
                 is_behind: false,
             };
             agent.and_then(|agent| home.as_of_move(agent)).into_iter().chain([home])
         });
         let mut known: Vec<KnownHome> = known.collect();
         if let Some(agent) = agent {
-            self.gaps(agent).iter().for_each(|(_, gaps)| mark_behind(agent, &mut known, gaps));
+            for ((node, _), gaps) in self.gaps(agent) {
+                mark_behind(agent, &mut known, node, &gaps);
+            }
         }
         known
     }
