@@ -1,6 +1,7 @@
 //! The rolling upgrade of `--upgrade-from`, with the steps of the upgrade guide.
 //!
-//! The faults come afterwards, because release 0.3.0 loses messages with a node.
+//! If `--only` names the power loss, a node of each release loses its power during the upgrade. All
+//! other faults come afterwards, because release 0.3.0 loses messages with a node.
 
 use std::{
     fs,
@@ -53,7 +54,8 @@ pub fn roll(run: &mut Run, rng: &mut ChaCha8Rng) -> Result<()> {
     let new: &str = printed.trim().trim_start_matches("fleet-cluster ");
     let mut nodes: Vec<u32> = (1..=NODES).collect();
     nodes.shuffle(rng);
-    for node in nodes {
+    let victims: [u32; 2] = [nodes[0], nodes[nodes.len() - 1]];
+    for (step, node) in nodes.into_iter().enumerate() {
         thread::sleep(STAGE);
         let old: String = run.wait("a version", API_PAUSE, || version_of(&run.cluster, node))?;
         ensure!(old != new, "--upgrade-from has version {new}, too; name an earlier release");
@@ -64,6 +66,11 @@ pub fn roll(run: &mut Run, rng: &mut ChaCha8Rng) -> Result<()> {
         run.wait(&format!("n{node} to report {new}"), API_PAUSE, || {
             version_of(&run.cluster, node).filter(|version| version == new)
         })?;
+        if let Some(victim) =
+            victims.get(step).filter(|_| run.args.shop.only.contains(&Fault::PowerLoss))
+        {
+            run.strike(Fault::PowerLoss, Some(*victim), rng)?;
+        }
     }
     let rules: Vec<u32> = run.wait("new apply rules on all nodes", API_PAUSE, || {
         (1..=NODES).map(|node| raised_rules(&run.cluster, node)).collect()
