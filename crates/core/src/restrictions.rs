@@ -33,9 +33,5 @@ pub(crate) fn lacks_provider(node: &Node, fleet: &Fleet, spec: &AgentSpec) -> bo
 /// Returns whether an agent should get a node only if no other node can take the agent.
 pub(crate) fn restricts(node: &Node, fleet: &Fleet, spec: &AgentSpec) -> bool {
     lacks_provider(node, fleet, spec)
-        || node
-            .health
-            .bans
-            .iter()
-            .any(|ban| ban.kind == crate::model::AgentKind::of(&fleet.name, spec))
+        || node.health.bans.iter().any(|ban| ban.kind.covers(&fleet.name, spec))
 }

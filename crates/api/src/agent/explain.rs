@@ -285,8 +285,7 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
 
 /// Returns the reason why a node that takes agents may not serve them.
 fn doubt(node: &Node, agent: &Agent) -> Option<String> {
-    let kind = fleet_core::model::AgentKind::of(&agent.id.fleet, &agent.spec);
-    if node.health.bans.iter().any(|ban| ban.kind == kind) {
+    if node.health.bans.iter().any(|ban| ban.kind.covers(&agent.id.fleet, &agent.spec)) {
         return Some(
             "but the node is the last choice, because such agents have failed there".into(),
         );

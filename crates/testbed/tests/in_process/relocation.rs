@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fleet_proto::v1::{Role, UncordonNodeRequest, node_service_client::NodeServiceClient};
 use fleet_runtime::Config;
-use fleet_testbed::{Defect, Testbed, run_with};
+use fleet_testbed::{Defect, Testbed, agent_request, run_with};
 use tokio::time::sleep;
 
 const AGENTS: [&str; 10] = ["f/a", "f/b", "f/c", "f/d", "f/e", "f/f", "f/g", "f/h", "f/i", "f/j"];
@@ -44,6 +44,30 @@ fn the_balance_takes_a_failed_move_back_and_sends_no_more_of_that_kind() {
         let request = UncordonNodeRequest { name: bed.node(2).name(), ..Default::default() };
         NodeServiceClient::new(bed.admin()).uncordon_node(request).await.unwrap();
         assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+    });
+}
+
+#[test]
+fn only_a_second_fleet_makes_a_node_the_last_choice_of_all_fleets() {
+    run_with(impatient, async |bed| {
+        bed.create_fleet("other").await;
+        bed.create_agent("other/a").await;
+        bed.join(Role::Worker).await;
+        for (fleet, kinds) in
+            [("f", "(nanobot in fleet f)"), ("g", "(nanobot in fleet f, nanobot)")]
+        {
+            bed.create_fleet(fleet).await;
+            let agent = format!("{fleet}/bot");
+            bed.set_defect(&agent, 2, Defect::Channel);
+            let request = agent_request(&agent, |spec| {
+                spec.runtime = "nanobot".into();
+                spec.command.clear();
+            });
+            bed.agents().create_agent(request).await.unwrap();
+            sleep(Duration::from_secs(60)).await;
+            let message = bed.problem("NODE_FAILS_AGENTS").await.unwrap().message;
+            assert!(message.contains(kinds), "{message}");
+        }
     });
 }
 

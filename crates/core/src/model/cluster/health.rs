@@ -62,17 +62,23 @@ pub struct Condition {
 pub struct AgentKind {
     /// Their runtime.
     pub runtime: RuntimeName,
-    /// Their fleet, if they bring their own command.
+    /// Their fleet; none for the agents of all fleets that have no command of their own.
     pub fleet: Option<FleetName>,
 }
 
 impl AgentKind {
-    /// Returns the kind of an agent.
+    /// Returns the widest kind of an agent.
     pub fn of(fleet: &FleetName, spec: &AgentSpec) -> Self {
         Self {
             runtime: spec.runtime.clone(),
             fleet: (!spec.command.is_empty()).then(|| fleet.clone()),
         }
+    }
+
+    /// Returns whether an agent is of this kind.
+    pub fn covers(&self, fleet: &FleetName, spec: &AgentSpec) -> bool {
+        self.runtime == spec.runtime
+            && self.fleet.as_ref().map_or(spec.command.is_empty(), |own| own == fleet)
     }
 }
 

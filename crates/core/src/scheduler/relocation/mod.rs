@@ -11,6 +11,7 @@
 //!
 //! # Guarantees
 //! - Only failing agents move, so no owner can move the agents of another.
+//! - The agents of one fleet ban a node only for that fleet.
 //! - An outage of a service moves at most three agents of a runtime.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
 
@@ -21,7 +22,7 @@ use alloc::{
     vec::Vec,
 };
 
-use fleet_types::{AgentClass, NodeId, RuntimeName, Timestamp};
+use fleet_types::{AgentClass, FleetName, NodeId, RuntimeName, Timestamp};
 
 pub use self::record::Service;
 use self::record::{News, Record};
@@ -150,7 +151,7 @@ impl Relocation {
                     self.recovered_ms.extend([(kind(), facts.steady_ms)])
                 }
                 Some(News::FailedOnlyOn(nodes)) => {
-                    blamed.extend(nodes.into_iter().map(|node| (node, kind())))
+                    blamed.extend(nodes.into_iter().map(|node| (node, &**agent)))
                 }
                 None => {}
             }
@@ -200,24 +201,35 @@ impl Relocation {
         &mut self,
         state: &State,
         facts: &Facts<'_>,
-        mut blamed: Vec<(NodeId, AgentKind)>,
+        mut blamed: Vec<(NodeId, &Agent)>,
     ) -> Vec<SetBans> {
         let longest_ms = BAN_MS << DOUBLINGS_MAX;
         self.bans.retain(|_, (_, until)| facts.now < until.plus_ms(longest_ms));
         // If other agents have recovered where they were, an outage has ended.
         self.recovered_ms.retain(|_, at_ms| facts.steady_ms - *at_ms < facts.failing_ms);
-        blamed.retain(|(_, kind)| !self.recovered_ms.contains_key(kind));
+        let kind_of = |agent: &Agent| AgentKind::of(&agent.id.fleet, &agent.spec);
+        blamed.retain(|(_, agent)| !self.recovered_ms.contains_key(&kind_of(agent)));
         let mut changes = Vec::new();
         for node in state.nodes().values() {
             let mut bans = node.health.bans.clone();
             bans.retain(|it| facts.now < it.until && it.until <= facts.now.plus_ms(longest_ms));
-            for key in blamed.iter().filter(|(id, _)| *id == node.id) {
-                if bans.len() < BANS_MAX && bans.iter().all(|it| it.kind != key.1) {
-                    let count = self.bans.get(key).map_or(0, |it| it.0).min(DOUBLINGS_MAX);
-                    let until = facts.now.plus_ms(BAN_MS << count);
-                    self.bans.insert(key.clone(), (count + 1, until));
-                    bans.push(Ban { kind: key.1.clone(), until });
+            for (_, agent) in blamed.iter().filter(|(id, _)| *id == node.id) {
+                let fleet: &FleetName = &agent.id.fleet;
+                if bans.len() >= BANS_MAX
+                    || bans.iter().any(|it| it.kind.covers(fleet, &agent.spec))
+                {
+                    continue;
                 }
+                // An agent may fail by its own setup, so only a second fleet blames the node.
+                let mut kind: AgentKind = kind_of(agent);
+                if bans.iter().all(|it| it.kind.runtime != kind.runtime) {
+                    kind.fleet = Some(fleet.clone());
+                }
+                let key: (NodeId, AgentKind) = (node.id, kind.clone());
+                let count = self.bans.get(&key).map_or(0, |it| it.0).min(DOUBLINGS_MAX);
+                let until = facts.now.plus_ms(BAN_MS << count);
+                self.bans.insert(key, (count + 1, until));
+                bans.push(Ban { kind, until });
             }
             changes.extend((bans != node.health.bans).then_some(SetBans { node: node.id, bans }));
         }
