@@ -223,6 +223,9 @@ pub const RULES_OF_EMBEDDINGS: u32 = 13;
 /// First version that lists the whole copies of each HOME, and stores the revocation of a lease.
 pub const RULES_OF_COPY_LISTS: u32 = 13;
 
+/// First version that corrects the next time of a schedule without firing it.
+pub const RULES_OF_CORRECTED_TIMES: u32 = 13;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
 /// version of the first release.
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -34,4 +34,4 @@ pub use cluster::{Testbed, run, run_with};
 pub use host::Sickness;
 pub use node::Node;
 pub use script::{Defect, Message, Outcome};
-pub use time::{jump, skip_calendar, within};
+pub use time::{jump, reset_calendar, skip_calendar, within};

@@ -54,6 +54,11 @@ pub fn skip_calendar(by: Duration) {
     *SKIPPED.lock().expect("no holder panics") += by;
 }
 
+/// Takes all of [`skip_calendar`] back.
+pub fn reset_calendar() {
+    *SKIPPED.lock().expect("no holder panics") = Duration::ZERO;
+}
+
 /// Lets the clocks of the product jump ahead, while tokio's timers stay. The jump ends all leases.
 pub fn jump(by: Duration) {
     *START.lock().expect("no holder panics").as_mut().expect("a test has begun") -= by;

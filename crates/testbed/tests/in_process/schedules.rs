@@ -8,7 +8,10 @@ use fleet_proto::v1::{
     task::{Reason, State},
 };
 use fleet_runtime::clock;
-use fleet_testbed::{Outcome, Testbed, agent_name, jump, run, run_with, task_request};
+use fleet_testbed::{
+    Outcome, Testbed, agent_name, jump, reset_calendar, run, run_with, skip_calendar, task_request,
+    within,
+};
 use serde_json::Value;
 use tokio::time::sleep;
 use tonic::Status;
@@ -49,6 +52,17 @@ fn with_agent(test: impl AsyncFnOnce(&mut Testbed)) {
         bed.create_fleet("f").await;
         bed.create_agent("f/a").await;
         test(bed).await;
+    });
+}
+
+#[test]
+fn a_clock_that_was_ahead_for_seconds_stops_no_schedule() {
+    with_agent(async |bed| {
+        set(bed, at("* * * * *")).await.unwrap();
+        skip_calendar(Duration::from_secs(2 * 24 * 3_600));
+        within(20, "the early task", async || bed.received("f/a").pop()).await;
+        reset_calendar();
+        within(130, "a further task", async || bed.received("f/a").get(1).cloned()).await;
     });
 }
 

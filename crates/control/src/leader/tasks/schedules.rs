@@ -7,11 +7,13 @@ use fleet_core::{
     Operation, State,
     commands::{FireSchedule, SubmitTasks, SweepTasks},
     model::{Schedule, TaskTerms},
+    rules::RULES_OF_CORRECTED_TIMES,
 };
 use fleet_definition::Runtimes;
 use fleet_runtime::clock;
 use fleet_types::{TaskId, Timestamp};
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::{cron::Times, group_of, members};
 use crate::{
@@ -29,6 +31,8 @@ const POLL: Duration = Duration::from_millis(250);
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 /// Most schedules that one look fires, because a look blocks apply.
 const FIRED_MAX: usize = 256;
+/// Largest step back of the calendar that a schedule waits out, in milliseconds.
+const STEP_BACK_MS: u64 = 120_000;
 
 /// Returns the task of a schedule. `occasion` distinguishes the task from its other tasks.
 pub fn task_of(
@@ -81,6 +85,26 @@ fn fire(
     })
 }
 
+/// Returns the corrections for schedules whose next times come from a clock that was ahead.
+fn corrections(leader: &Leader, now: Timestamp) -> Vec<FireSchedule> {
+    let soon: Timestamp = now.plus_ms(STEP_BACK_MS);
+    // Cron lines are parsed after the read, because a read blocks apply.
+    let later: Vec<_> = leader.raft.read(|state| {
+        let later = state.schedules().values().filter(|it| it.next > Some(soon));
+        let outline = |it: &Schedule| {
+            (it.key(), it.revision, it.next, [it.terms.cron.clone(), it.terms.zone.clone()])
+        };
+        later.map(|it| outline(it)).collect()
+    });
+    let wrong = later.into_iter().filter_map(|(schedule, revision, stored, [cron, zone])| {
+        let times: Times = Times::parse(&cron, &zone).ok()?;
+        let next: Option<Timestamp> = times.after(now);
+        let correction = FireSchedule { schedule, revision, due: Timestamp(0), next, submit: None };
+        (stored? > times.after(soon)?).then_some(correction)
+    });
+    wrong.take(FIRED_MAX).collect()
+}
+
 /// Returns the time until a schedule fires, or until a task may be overdue.
 fn time_to_next(state: &State) -> Duration {
     if state.count_all_open_tasks() > 0 {
@@ -96,12 +120,17 @@ pub(in crate::leader) const RHYTHM: Rhythm =
 
 /// Fires schedules and sweeps. Never returns.
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
+    let mut next_check: Instant = Instant::now();
     loop {
         let now = clock::now();
-        let (due, needs_sweep) = leader.raft.read(|state| {
+        let (mut due, needs_sweep) = leader.raft.read(|state| {
             let due = state.schedules().values().filter_map(|it| fire(&leader, state, it, now));
             (due.take(FIRED_MAX).collect::<Vec<_>>(), state.needs_sweep(now))
         });
+        if Instant::now() >= next_check && leader.raft.rules() >= RULES_OF_CORRECTED_TIMES {
+            next_check = Instant::now() + FULL_PASS / 2;
+            due.extend(corrections(&leader, now));
+        }
         // The next look repeats each command that has failed.
         let fired = due.into_iter().map(|fire| {
             let task = fire.submit.as_ref();

@@ -8,7 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome, SubmitTasks, hosting::shares},
     model::{Schedule, ScheduleKey, ScheduleTerms, Task},
     rejection::{Rejection, TaskRejection},
-    rules::RULES_OF_TASKS,
+    rules::{RULES_OF_CORRECTED_TIMES, RULES_OF_TASKS, needed_if},
     state::State,
 };
 
@@ -118,7 +118,7 @@ pub struct FireSchedule {
     pub schedule: ScheduleKey,
     /// Revision of the schedule that the leader has read.
     pub revision: Revision,
-    /// The time.
+    /// The time; 0 if the command only corrects a next time that came from a wrong clock.
     pub due: Timestamp,
     /// The next time; none if the cron line has no further time.
     pub next: Option<Timestamp>,
@@ -128,13 +128,24 @@ pub struct FireSchedule {
 
 impl Apply for FireSchedule {
     fn min_rules(&self) -> u32 {
-        self.submit.as_ref().map_or(RULES_OF_TASKS, Apply::min_rules)
+        self.submit
+            .as_ref()
+            .map_or(RULES_OF_TASKS, Apply::min_rules)
+            .max(needed_if(self.due == Timestamp(0), RULES_OF_CORRECTED_TIMES))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut schedule = state.require_schedule(&self.schedule)?.clone();
         if schedule.revision != self.revision {
             return Ok(Outcome::Repeated(schedule.revision));
+        }
+        if self.due == Timestamp(0) {
+            state.put_schedule(Schedule {
+                next: self.next,
+                revision: context.revision,
+                ..schedule
+            });
+            return Ok(Outcome::Done(context.revision));
         }
         let is_busy = schedule.last_task.and_then(|id| state.task(id)).is_some_and(Task::is_open);
         let skip_reason = match &self.submit {
