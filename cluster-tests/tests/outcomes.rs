@@ -180,6 +180,25 @@ fn voters_that_have_all_moved_find_each_other() {
     cluster.wait_active(3);
 }
 
+#[test]
+fn workers_that_have_swapped_their_addresses_are_named_with_the_way_out() {
+    let mut cluster = Cluster::hosts(5).timers("sick_after_ms = 3000").form(5, "default");
+    for (host, new) in [(4, 5), (5, 4)] {
+        assert_eq!(cluster.end(host, "TERM"), Some(0));
+        let script = format!(
+            "ip address del 10.87.0.{host}/24 dev eth0; ip address add 10.87.0.{new}/24 dev eth0"
+        );
+        assert!(cluster.spawn_on(host, "sh", &["-ec", &script]).wait().unwrap().success());
+    }
+    (1..=3).for_each(|host| drop(cluster.shell(host, "ip neighbour flush all")));
+    [4, 5].into_iter().for_each(|host| cluster.start(host));
+    cluster.point_at(&[1]);
+    until(60, "the advice", || {
+        let advice = "n4 has another address now: run `fleet-cluster set-address` there";
+        cluster.status()?.problems.into_iter().find(|it| it.action.contains(advice))
+    });
+}
+
 /// Creates 30 agents, and returns their names once all are ready.
 fn create_crowd(cluster: &Cluster, script: &str) -> Vec<String> {
     cluster.ok(&["fleet", "create", "f"]);

@@ -12,16 +12,15 @@ const OTHER_CLOCK: &str = "the node takes the cluster's certificates for expired
                            so its clock is probably wrong: run `timedatectl` there";
 const OWN_CLOCK: &str = "the calling machine takes the cluster's certificates for expired or not \
                          yet valid, so its clock is probably wrong: run `timedatectl` there";
+/// The [`crate::cause`] of a call that another node of the cluster has answered.
+pub const OTHER_NODE: &str = "another node than the expected one answers at this address";
 
 /// Pairs of a part of an error of rustls, and its meaning. The first pair that fits counts.
 const MEANINGS: [(&str, &str); 8] = [
     ("received fatal alert: CertificateExpired", OTHER_CLOCK),
     ("invalid peer certificate: certificate expired", OWN_CLOCK),
     ("invalid peer certificate: certificate not valid yet", OWN_CLOCK),
-    (
-        "invalid peer certificate: certificate not valid for name",
-        "another node than the expected one answers at this address",
-    ),
+    ("invalid peer certificate: certificate not valid for name", OTHER_NODE),
     (
         "invalid peer certificate",
         "the machine at this address has no certificate of this cluster; it may belong to another \

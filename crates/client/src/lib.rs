@@ -40,7 +40,7 @@ pub mod watch;
 
 pub use api::{Client, OUTCOME_WARNING, with_unknown_outcome};
 pub use calls::{call_method, is_unanswered};
-pub use certificate_errors::is_refused_by_clock;
+pub use certificate_errors::{OTHER_NODE, is_refused_by_clock};
 pub use channel::{
     STREAMS_MAX, cause, connect_any_member, connect_for_one_call, connect_node, connect_to_agents,
     connect_with_rare_pings, connect_with_small_packets,

@@ -1,5 +1,6 @@
 //! Describes sick nodes, and points the problems that follow from a sickness to their cause.
 
+use fleet_client::OTHER_NODE;
 use fleet_control::leader::{Copies, Observed};
 use fleet_core::{
     Node, NodeStatus, State,
@@ -14,7 +15,11 @@ use super::problems::{about_node, problem};
 /// Returns the way to repair a fault.
 pub(super) fn repair(node: &Node, kind: ConditionKind) -> String {
     let name = &node.name;
+    let has_moved = node.health.condition(kind).is_some_and(|it| it.detail.contains(OTHER_NODE));
     match kind {
+        ConditionKind::Unreachable if has_moved => {
+            format!("{name} has another address now: run `fleet-cluster set-address` there")
+        }
         ConditionKind::DiskFailed => {
             format!(
                 "free, remount or replace that disk; `journalctl -k` on {name} shows its errors"

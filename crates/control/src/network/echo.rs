@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
-use fleet_client::{Identity, connect_node, connect_with_small_packets};
+use fleet_client::{Identity, OTHER_NODE, cause, connect_node, connect_with_small_packets};
 use fleet_proto::host::{
     EchoRequest, Echoed, TryNodeRequest, TryNodeResponse,
     machine_service_client::MachineServiceClient,
@@ -24,6 +24,7 @@ const FULL_BYTES: usize = 64 << 10;
 /// Size of the message of the frequent check, in bytes. It fills one jumbo frame.
 const ROUTINE_BYTES: usize = 9_000;
 const ROUTINE_TIMEOUT: Duration = Duration::from_millis(1_500);
+const IDENTITY_TIMEOUT: Duration = Duration::from_millis(500);
 const FULL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Least time that the usual connection gets after the one with small packets has succeeded.
 const GRACE_MIN: Duration = Duration::from_secs(1);
@@ -84,17 +85,31 @@ impl Witness {
         Ok(channel)
     }
 
+    /// Returns whether another node of the cluster answers at the peer address of `node`.
+    async fn meets_other_node(&self, node: NodeId, address: &str) -> bool {
+        let Ok(channel) = connect_with_small_packets(&self.identity, node, address) else {
+            return false;
+        };
+        let mut client = MachineServiceClient::new(channel);
+        let answer = timeout(IDENTITY_TIMEOUT, client.echo(EchoRequest::default())).await;
+        answer.is_ok_and(|it| it.is_err_and(|status| cause(&status) == OTHER_NODE))
+    }
+
     /// Tries a node. The ports get new connections, because a firewall may spare the open ones.
     pub async fn try_node(&self, request: TryNodeRequest) -> TryNodeResponse {
         let TryNodeRequest { node_id, api_address, peer_address, lease_address } = request;
         let node = NodeId(node_id);
-        let (blocked, has_returned) = tokio::join!(
-            try_ports(vec![api_address, peer_address.clone(), lease_address]),
+        let ports: Vec<String> = vec![api_address, peer_address.clone(), lease_address];
+        let (mut blocked, has_returned) = tokio::join!(
+            try_ports(ports.clone()),
             echo(self.channel(node, &peer_address), ROUTINE_BYTES, ROUTINE_TIMEOUT),
         );
         let echoed = if has_returned {
             Echoed::Returned
         } else if blocked.contains_key(&peer_address) {
+            Echoed::Unspecified
+        } else if self.meets_other_node(node, &peer_address).await {
+            blocked.extend(ports.into_iter().map(|port| (port, OTHER_NODE.to_owned())));
             Echoed::Unspecified
         } else {
             examine(&self.identity, node, &peer_address).await
