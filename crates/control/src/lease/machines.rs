@@ -126,7 +126,10 @@ impl Machines {
                 return Ok(());
             }
             let copied = Instability::Copied { holder: holder.clone(), refused: machine.clone() };
-            known.refused = Some((raw_ms(), copied));
+            // A machine that reboots quickly meets its own lease, and has only to wait.
+            if holder.address.is_none() || holder.address != machine.address {
+                known.refused = Some((raw_ms(), copied));
+            }
             Err(holder)
         })
     }
@@ -134,6 +137,9 @@ impl Machines {
     /// Notes that a node registered on a machine. `is_new` says that the node began a new epoch.
     pub(crate) fn registered(&self, node: NodeId, machine: Machine, is_new: bool) {
         self.with(node, |known| {
+            known.refused.take_if(|(_, why)| {
+                matches!(why, Instability::Copied { refused, .. } if refused.may_be(&machine))
+            });
             known.holder = Some(machine);
             if is_new {
                 known.epochs_ms.push_back(raw_ms());
@@ -190,6 +196,19 @@ mod tests {
         let copied = Instability::Copied { holder: first, refused: thawed };
         assert_eq!(machines.unstable(), BTreeMap::from([(node.id, copied)]));
         assert_eq!(machines.unstable_at(raw_ms() + REMEMBERED_MS), BTreeMap::new());
+    }
+
+    #[test]
+    fn a_machine_that_reboots_within_its_lease_is_no_copy() {
+        let (machines, node) = (Machines::default(), registered_node());
+        let own = node.report.as_ref().expect("a report").boot.clone();
+        let rebooted = machine("next", "10.0.0.3");
+        assert!(machines.check(&node, &rebooted, Renewed).is_err());
+        machines.registered(node.id, rebooted.clone(), true);
+        assert_eq!(machines.unstable(), BTreeMap::new(), "a new leader knows no address");
+        machines.registered(node.id, machine(&own, "10.0.0.3"), true);
+        assert!(machines.check(&node, &rebooted, Renewed).is_err());
+        assert_eq!(machines.unstable(), BTreeMap::new());
     }
 
     #[test]
