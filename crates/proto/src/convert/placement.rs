@@ -402,8 +402,7 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
         }
         EventKind::NewerStateFound => {
             let node = event.node.map_or_else(String::new, |node| node_name(state, node));
-            let way =
-                "`fleet-cluster agent home list` shows that state, and `agent home export` gets it";
+            let way = "`fleet-cluster agent home list` shows that state, and `agent home restore` takes it";
             ("HOME_WRITES_FOUND", format!("{node} is back with writes that its HOME lacks; {way}"))
         }
         _ => ("HOME_ACCEPTED", "an operator lets it start with any copy of its HOME".into()),

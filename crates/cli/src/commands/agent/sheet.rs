@@ -42,7 +42,7 @@ fn newer_home(node: &str, agent: &str) -> String {
     }
     format!(
         "{node} has writes that this HOME lacks: `fleet-cluster agent home list {agent}` shows that \
-         state, `agent home export` gets it, and `agent home dismiss` ends this note"
+         state, `agent home restore` takes it, and `agent home dismiss` ends this note"
     )
 }
 
