@@ -70,7 +70,7 @@ impl Row {
     }
 }
 
-/// What the rows above mean for the next row.
+/// Meaning of the rows above for the next row.
 #[derive(Default)]
 struct Table {
     /// Titles that stand apart from the first table, and so hold for all tables.
