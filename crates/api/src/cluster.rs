@@ -93,9 +93,16 @@ impl Api {
         let now = clock::now();
         // Nodes that do not renew their lease soon count as lost, or are held, so do not report
         // them as unreachable.
-        self.not_renewing(state).iter().for_each(|node| drop(unreachable.remove(node)));
+        let not_renewing = self.not_renewing(state);
+        not_renewing.iter().for_each(|node| drop(unreachable.remove(node)));
+        let is_explained = |node: &fleet_core::Node| {
+            node.health.is_sick()
+                || not_renewing.contains(&node.id)
+                || unreachable.contains_key(&node.id)
+        };
         sick_nodes::find(state, &self.observed)
             .into_iter()
+            .chain(crate::status::voter_problems::find(state, &self.raft.stalls(), is_explained))
             .chain(problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable))
             .chain(self.own_address(state))
             .chain(self.observed.balance.is_uneven().then(problems::of_balance))

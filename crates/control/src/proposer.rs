@@ -250,10 +250,22 @@ fn batch_length(waiting: &[Job]) -> usize {
     fits.count().max(1)
 }
 
+/// Waits while this leader's clock differs from those of most voters. Either the clock is set
+/// right, or `leader/cluster/own_clock.rs` ends the term and so refuses the waiting commands.
+async fn await_right_clock(raft: &Node) {
+    /// Longest wait, because even a leader that cannot hand over has to fence lost nodes.
+    const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+    let end: Instant = Instant::now() + WAIT_MAX;
+    while raft.contradicting_clocks().is_some() && raft.status().is_leader && Instant::now() < end {
+        tokio::time::sleep(WAIT_MAX / 100).await;
+    }
+}
+
 async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
     let mut waiting = Vec::new();
     let mut gathering: Gathering = Gathering::new();
     while !waiting.is_empty() || gathering.receive(&mut queue, &mut waiting).await {
+        await_right_clock(&raft).await;
         let count: usize = batch_length(&waiting);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let RaftStatus { term, voters, .. } = raft.status();

@@ -49,6 +49,7 @@ const OTHER_CODES: &[&str] = &[
     COPY_PROBLEMS,
     RUNTIME_PROBLEMS,
     NODE_PROBLEMS,
+    VOTER_PROBLEMS,
     "crates/core/src/model/tasks/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
@@ -83,6 +84,8 @@ const DOMAIN_PROBLEMS: &str = "crates/api/src/status/domain_problems.rs";
 const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
 /// The file that finds the problems of sick nodes.
 const NODE_PROBLEMS: &str = "crates/api/src/status/sick_nodes.rs";
+/// The file that finds the problems of consensus.
+const VOTER_PROBLEMS: &str = "crates/api/src/status/voter_problems.rs";
 /// The file that compares runtime definitions.
 const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
 /// The file that finds the problems about tasks and schedules.
@@ -230,6 +233,7 @@ fn the_page_of_problems_lists_every_problem() {
         COPY_PROBLEMS,
         RUNTIME_PROBLEMS,
         NODE_PROBLEMS,
+        VOTER_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use fleet_types::{LeaseTiming, NodeId};
+use fleet_types::{LeaseTiming, NodeId, Timestamp};
 use openraft::{Config, SnapshotPolicy};
 
 use crate::{error::OpenError, network::Dial};
@@ -39,6 +39,8 @@ pub struct RaftConfig {
     pub downtime: std::time::Duration,
     /// Heartbeat and election times.
     pub timing: LeaseTiming,
+    /// Reads this node's calendar, which the leader compares with those of its followers.
+    pub calendar: fn() -> Timestamp,
     /// Address of this node's peer listener.
     pub address: String,
     /// Connects to other nodes.
@@ -64,6 +66,9 @@ pub(crate) fn config(timing: LeaseTiming, log: LogLimits) -> Result<Config, Open
         quorum_loss_probe_interval: Some(2 * timeout_ms),
         // A restarted leader has forgotten its leases, so it must first win an election.
         enable_leader_restore: Some(false),
+        // A follower with an old image of its disk needs the missing entries like any other. The
+        // leader has all that is committed, and its first message gives the follower its vote back.
+        allow_log_reversion: Some(true),
         purge_batch_size: log.kept,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(log.between_snapshots),
         max_in_snapshot_log_to_keep: log.held,

@@ -13,12 +13,19 @@ use fleet_types::LeaseTiming;
 
 /// Number of ticks by which the counts of two voters may differ after the same heartbeat.
 const SKEW_TICKS: u64 = 2;
+/// Number of refused pre-votes in a row which show that the others have a leader.
+const REFUSALS_MAX: u32 = 12;
 
 struct Ticks {
     /// Ticks since this voter last heard its leader or gave a vote.
     silent: u64,
     /// Value of `silent` at which this voter asks for votes.
     due: u64,
+    is_reluctant: bool,
+    /// Pre-votes that were refused during this silence.
+    refusals: u32,
+    /// Values of `silent` at the first and the latest of the granted pre-votes in a row.
+    supported: Option<(u64, u64)>,
 }
 
 /// The election timer of one voter. A tick is one heartbeat interval.
@@ -32,7 +39,13 @@ impl ElectionTimer {
     pub(crate) fn new(timing: &LeaseTiming) -> Self {
         let shortest: u64 = timing.election_min_ms / timing.heartbeat_ms;
         let longest: u64 = timing.election_max_ms / timing.heartbeat_ms;
-        let ticks = Ticks { silent: shortest, due: shortest };
+        let ticks = Ticks {
+            silent: shortest,
+            due: shortest,
+            is_reluctant: false,
+            refusals: 0,
+            supported: None,
+        };
         Self { timeouts: shortest..=longest, ticks: Mutex::new(ticks) }
     }
 
@@ -46,7 +59,30 @@ impl ElectionTimer {
 
     /// Starts the timer again, because this voter has heard its leader or given a vote.
     pub(crate) fn reset(&self) {
-        *self.ticks() = Ticks { silent: 0, due: self.random_timeout() };
+        let ticks: &mut Ticks = &mut self.ticks();
+        *ticks =
+            Ticks { silent: 0, due: self.random_timeout(), refusals: 0, supported: None, ..*ticks };
+    }
+
+    pub(crate) fn set_reluctant(&self, is_reluctant: bool) {
+        self.ticks().is_reluctant = is_reluctant;
+    }
+
+    /// Takes the answer to a pre-vote, and returns whether it counts as granted.
+    ///
+    /// A voter that nobody can call hears no leader and asks all the time, so it would win each
+    /// election. It stands only if the others have elected nobody for two timeouts.
+    pub(crate) fn counts_as_granted(&self, is_granted: bool) -> bool {
+        let ticks: &mut Ticks = &mut self.ticks();
+        if !is_granted {
+            ticks.refusals = ticks.refusals.saturating_add(1);
+            return false;
+        }
+        let timeout: u64 = *self.timeouts.end();
+        let row = ticks.supported.filter(|(_, latest)| ticks.silent - latest <= timeout);
+        let first: u64 = row.map_or(ticks.silent, |(first, _)| first);
+        ticks.supported = Some((first, ticks.silent));
+        !ticks.is_reluctant && ticks.refusals < REFUSALS_MAX || ticks.silent - first >= 2 * timeout
     }
 
     /// Counts a tick, and returns whether this voter should ask for votes now.
@@ -86,6 +122,21 @@ mod tests {
             (0..5).for_each(|_| assert!(!timer.tick() && !timer.misses_leader()));
             timer.reset();
         }
+    }
+
+    #[test]
+    fn a_voter_that_has_given_up_or_was_refused_for_long_lets_the_others_go_first() {
+        let ticks_until_it_stands = |timer: &ElectionTimer| {
+            (1..100).find(|_| timer.tick() && timer.counts_as_granted(true)).unwrap()
+        };
+        let timer = following();
+        (0..REFUSALS_MAX).for_each(|_| assert!(!timer.counts_as_granted(false)));
+        assert!((28..=35).contains(&ticks_until_it_stands(&timer)));
+        timer.reset();
+        assert!(ticks_until_it_stands(&timer) <= 10);
+        timer.set_reluctant(true);
+        timer.reset();
+        assert!((28..=35).contains(&ticks_until_it_stands(&timer)));
     }
 
     #[test]

@@ -36,6 +36,7 @@
 mod acknowledged;
 mod applied;
 mod changes;
+mod clocks;
 mod codec;
 mod config;
 mod directory;
@@ -48,6 +49,7 @@ mod log_store;
 mod network;
 mod node;
 mod pacing;
+mod progress;
 mod purge;
 mod removal;
 mod saved;
@@ -66,10 +68,12 @@ mod thread;
 mod type_config;
 
 pub use changes::Changes;
+pub use clocks::CLOCK_TOLERANCE_MS;
 pub use config::{LogLimits, RaftConfig};
 pub use error::{AFTER_DAMAGE, OpenError, ProposeError, ReadError};
 pub use network::Dial;
 pub use node::Node;
+pub use progress::{STALL, Stalls};
 pub use removal::ask_position;
 pub use saved::{Position, Saved};
 pub use service::Service;

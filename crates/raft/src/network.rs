@@ -32,7 +32,9 @@ use tonic::{Request, Status, transport::Channel};
 
 use crate::{
     acknowledged::Acknowledged,
+    clocks::Clocks,
     codec::{get_log_id, get_vote, put_entry, put_log_id, put_meta, put_vote},
+    election_timer::ElectionTimer,
     heartbeats::HeartbeatStream,
     silences::Silences,
     snapshot_file::SnapshotFile,
@@ -67,6 +69,8 @@ pub(crate) struct Network {
     pub(crate) acknowledged: Arc<Acknowledged>,
     pub(crate) answered: Arc<Acknowledged>,
     pub(crate) silences: Arc<Silences>,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) election_timer: Arc<ElectionTimer>,
     /// The runtime that sends snapshots. On the thread of consensus, encrypting a snapshot would
     /// delay heartbeats and votes.
     pub(crate) aside: Handle,
@@ -85,6 +89,8 @@ pub(crate) struct Peer {
     acknowledged: Arc<Acknowledged>,
     answered: Arc<Acknowledged>,
     silences: Arc<Silences>,
+    clocks: Arc<Clocks>,
+    election_timer: Arc<ElectionTimer>,
     aside: Handle,
     removed: watch::Sender<bool>,
     spares: Spares,
@@ -116,6 +122,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             acknowledged,
             answered,
             silences: self.silences.clone(),
+            clocks: self.clocks.clone(),
+            election_timer: self.election_timer.clone(),
             aside,
             removed,
             spares: self.spares.clone(),
@@ -175,6 +183,7 @@ impl Peer {
             note_removal(&self.removed, &status);
             unreachable(&status)
         })?;
+        self.clocks.note(self.target, answer.time_ms);
         let result = get_appended(answer)?;
         // A follower ends the stream after a refusal.
         self.heartbeats = result.is_ok().then_some(stream);
@@ -220,7 +229,11 @@ impl Peer {
                 Duration::from_millis(answer.silence_ended_ms_ago),
             );
         }
-        Ok(VoteResponse::new(vote, last, answer.granted))
+        let is_granted: bool = match pre_vote {
+            true => self.election_timer.counts_as_granted(answer.granted),
+            false => answer.granted,
+        };
+        Ok(VoteResponse::new(vote, last, is_granted))
     }
 }
 
@@ -428,6 +441,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
 #[cfg(test)]
 mod tests {
+    use fleet_types::{LeaseProfile, LeaseTiming};
     use tonic::transport::Endpoint;
 
     use super::*;
@@ -455,6 +469,8 @@ mod tests {
             acknowledged,
             answered,
             silences,
+            clocks: Arc::new(Clocks::new(Default::default)),
+            election_timer: Arc::new(ElectionTimer::new(&LeaseTiming::of(LeaseProfile::Default))),
             aside,
             removed,
             spares: Spares::default(),

@@ -6,9 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
-    fs::{self, File},
+    fs::File,
     io,
     ops::Range,
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -32,13 +33,16 @@ use tokio::{
 use crate::{
     acknowledged::Acknowledged,
     changes::Changes,
+    clocks::Clocks,
     config::{RaftConfig, config},
     directory::Directory,
     election_timer::ElectionTimer,
     error::{OpenError, ProposeError, ReadError},
     log_store::LogStore,
     network::{Find, Network},
-    pacing, purge, removal,
+    pacing,
+    progress::{self, Stalls},
+    purge, removal,
     service::Service,
     shared::Inner,
     silences::Silences,
@@ -76,11 +80,9 @@ impl Node {
     ///
     /// # Errors
     /// When the storage is damaged or lost acknowledged entries.
+    #[expect(clippy::too_many_lines, reason = "one line for each part of the node")]
     pub async fn open_on(threads: Threads, options: RaftConfig) -> Result<Self, OpenError> {
-        let snapshots = options.dir.join("snapshots");
-        fs::create_dir_all(&snapshots)?;
-        snapshot::remove_unfinished(&snapshots)?;
-        snapshot::remove_damaged(&snapshots)?;
+        let snapshots: PathBuf = snapshot::prepare_directory(&options.dir)?;
         let store = Store::open(&options.dir.join("db"))?;
         let explain = |error: OpenError| crate::store::name_damage(&options.dir, error);
         let mut log =
@@ -101,6 +103,8 @@ impl Node {
         let find: Find = Arc::new(move |node| known.find(node));
         let (own, find_first) = (options.address, find.clone());
         let removed = watch::Sender::new(false);
+        let clocks: Arc<Clocks> = Arc::new(Clocks::new(options.calendar));
+        let election_timer = Arc::new(ElectionTimer::new(&options.timing));
         let network = Network {
             dial,
             own,
@@ -108,12 +112,13 @@ impl Node {
             acknowledged: acknowledged.clone(),
             answered: answered.clone(),
             silences: silences.clone(),
+            clocks: clocks.clone(),
+            election_timer: election_timer.clone(),
             aside,
             removed: removed.clone(),
             spares: Arc::default(),
         };
         let config = Arc::new(config(options.timing, options.log)?);
-        let patience = Duration::from_millis(options.timing.call_timeout_ms);
         let (id, thread) = (options.id, Thread::start(threads)?);
         let raft = thread.handle().spawn(Raft::new(id.0, config, network, log, machine)).await;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?;
@@ -121,16 +126,26 @@ impl Node {
         thread.handle().spawn(purge::run(raft.clone(), options.log.kept));
         let asked = removal::ask_first(raft.clone(), dial_first, find_first, id.0, removed.clone());
         let last_round = Arc::new(pacing::LastRound::default());
-        let election_timer: Arc<ElectionTimer> =
-            pacing::start(thread.handle(), &raft, id.0, &options.timing, last_round.clone(), asked);
+        let timer: Arc<ElectionTimer> = election_timer.clone();
+        pacing::start(
+            thread.handle(),
+            &raft,
+            id.0,
+            &options.timing,
+            last_round.clone(),
+            timer,
+            asked,
+        );
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
+                stalls: progress::start(thread.handle(), raft.clone()),
                 status: StatusWatch::start(thread.handle(), raft.server_metrics()),
                 raft,
                 snapshots,
                 acknowledged,
                 answered,
+                clocks,
                 silences,
                 election_timer,
                 longest_gap: std::sync::Mutex::default(),
@@ -141,7 +156,7 @@ impl Node {
                 index,
                 changes,
                 thread,
-                patience,
+                patience: Duration::from_millis(options.timing.call_timeout_ms),
                 removed,
             }),
         })
@@ -359,6 +374,23 @@ impl Node {
     /// Returns the leader and the members.
     pub fn status(&self) -> RaftStatus {
         self.inner.status.now()
+    }
+
+    /// Returns the logs that stand still. Only the leader knows of any.
+    pub fn stalls(&self) -> Stalls {
+        self.inner.stalls.lock().expect("no holder panics").clone()
+    }
+
+    /// Returns a majority of the voters whose calendars agree, if this leader's calendar differs
+    /// from theirs.
+    pub fn contradicting_clocks(&self) -> Option<BTreeSet<NodeId>> {
+        self.inner.clocks.contradicting_majority(|| self.status().voters)
+    }
+
+    /// Makes this voter stand only after the others have elected nobody, or as usual again. It cannot
+    /// abstain altogether, because it may have the only complete log.
+    pub fn set_reluctant(&self, is_reluctant: bool) {
+        self.inner.election_timer.set_reluctant(is_reluctant);
     }
 
     /// Returns how long ago an earlier leader can last have started a successful

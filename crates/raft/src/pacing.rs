@@ -124,18 +124,16 @@ pub(crate) fn start(
     own: u64,
     timing: &LeaseTiming,
     last_round: Arc<LastRound>,
+    timer: Arc<ElectionTimer>,
     may_stand: impl Future<Output = bool> + Send + 'static,
-) -> Arc<ElectionTimer> {
+) {
     let period = Duration::from_millis(timing.heartbeat_ms);
-    let timer = Arc::new(ElectionTimer::new(timing));
     thread.spawn(send_heartbeats(raft.clone(), last_round, period));
     let raft: Consensus = raft.clone();
-    let ticked: Arc<ElectionTimer> = timer.clone();
     thread.spawn(async move {
         if may_stand.await {
             // `Node::failed` reports why Raft has stopped.
-            let _ = start_elections(&raft, own, &ticked, period).await;
+            let _ = start_elections(&raft, own, &timer, period).await;
         }
     });
-    timer
 }

@@ -8,7 +8,7 @@ use std::{pin::Pin, sync::Arc};
 use fleet_proto::raft::{
     self as wire, append_entries_response as appended, raft_service_server::RaftService,
 };
-use fleet_types::{NodeId, Principal};
+use fleet_types::{NodeId, Principal, Timestamp};
 use futures::{Stream, StreamExt};
 use openraft::{
     errors::RaftError,
@@ -97,7 +97,10 @@ fn get_append(
     })
 }
 
-fn put_appended(result: openraft::raft::AppendResult<TypeConfig>) -> wire::AppendEntriesResponse {
+fn put_appended(
+    result: openraft::raft::AppendResult<TypeConfig>,
+    now: Timestamp,
+) -> wire::AppendEntriesResponse {
     let result = match result {
         Ok(last) => {
             appended::Result::Matched(appended::Matched { log_id: last.as_ref().map(put_log_id) })
@@ -107,7 +110,7 @@ fn put_appended(result: openraft::raft::AppendResult<TypeConfig>) -> wire::Appen
         }
         Err(AppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
     };
-    wire::AppendEntriesResponse { result: Some(result) }
+    wire::AppendEntriesResponse { result: Some(result), time_ms: now.0 }
 }
 
 type Answers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
@@ -144,8 +147,10 @@ impl RaftService for Service {
                 }
             })
         });
-        let answers = self.inner.raft.stream_append(requests).map(|answer| {
-            answer.map(put_appended).map_err(|fatal| Status::unavailable(fatal.to_string()))
+        let calendar: fn() -> Timestamp = self.inner.clocks.calendar;
+        let answers = self.inner.raft.stream_append(requests).map(move |answer| {
+            let answer = answer.map(|result| put_appended(result, calendar()));
+            answer.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
         Ok(Response::new(Box::pin(answers)))
     }

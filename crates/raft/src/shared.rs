@@ -7,9 +7,10 @@ use openraft::Raft;
 use tokio::sync::{Notify, broadcast, watch};
 
 use crate::{
-    acknowledged::Acknowledged, applied::SharedState, changes::Changes, directory::Directory,
-    election_timer::ElectionTimer, pacing::LastRound, silences::Silences,
-    state_machine::StateMachine, status::StatusWatch, thread::Thread, type_config::TypeConfig,
+    acknowledged::Acknowledged, applied::SharedState, changes::Changes, clocks::Clocks,
+    directory::Directory, election_timer::ElectionTimer, pacing::LastRound, progress::SharedStalls,
+    silences::Silences, state_machine::StateMachine, status::StatusWatch, thread::Thread,
+    type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -29,6 +30,8 @@ pub(crate) struct Inner {
     /// Signals the end of a gap that was longer than `patience`.
     pub(crate) gap_ended: Notify,
     pub(crate) last_round: Arc<LastRound>,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) stalls: SharedStalls,
     pub(crate) silences: Arc<Silences>,
     pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) directory: Arc<Directory>,

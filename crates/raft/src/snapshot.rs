@@ -204,8 +204,17 @@ pub(crate) fn current(dir: &Path) -> io::Result<Option<Snapshot>> {
 /// Extension of a directory in which a copy of the state is written.
 pub(crate) const COPYING: &str = "copying";
 
+/// Returns the directory of the snapshots below `dir`, without the files that cannot be used.
+pub(crate) fn prepare_directory(dir: &Path) -> io::Result<PathBuf> {
+    let snapshots: PathBuf = dir.join("snapshots");
+    fs::create_dir_all(&snapshots)?;
+    remove_unfinished(&snapshots)?;
+    remove_damaged(&snapshots)?;
+    Ok(snapshots)
+}
+
 /// Removes files that a crash left incomplete.
-pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
+fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
     for entry in fs::read_dir(snapshots)? {
         let path = entry?.path();
         if path.extension().is_some_and(|e| e == COPYING) {
@@ -221,7 +230,7 @@ pub(crate) fn remove_unfinished(snapshots: &Path) -> io::Result<()> {
 
 /// Removes snapshots in `dir` that the disk damaged. Nothing is lost with them, because the
 /// database holds the same records. A follower would refuse such a file each time it was sent.
-pub(crate) fn remove_damaged(dir: &Path) -> io::Result<()> {
+fn remove_damaged(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.extension().is_none_or(|e| e != "snapshot") {

@@ -20,7 +20,7 @@ use fleet_runtime::clock;
 use fleet_types::{AgentClass, NodeId, Timestamp};
 
 use super::timing;
-use crate::{Api, status::problems::voters};
+use crate::{Api, status::voter_problems::voters};
 
 /// Explain at most this many agents that would not fit, because each explanation checks every node.
 const EXPLAINED_MAX: u32 = 10;
@@ -159,6 +159,7 @@ impl Api {
             lost.push(node);
         }
         let moves_paused = !is_failover_allowed(state, lost.len());
+        lost.extend(self.raft.stalls().voters);
         let (voters, left) = voters(state, &lost);
         let majority_lost = 2 * left <= voters;
         let homes = self.copies.known(state, state.placed_on(node).chain(state.unplaced()));

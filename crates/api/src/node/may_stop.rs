@@ -43,9 +43,10 @@ impl Api {
 
     fn of_votes(&self, state: &State, node: NodeId, lost: &[NodeId]) -> Option<String> {
         let voters = self.raft.status().voters;
+        let stalled: BTreeSet<NodeId> = self.raft.stalls().voters;
         let others = voters
             .iter()
-            .filter(|id| **id != node && !lost.contains(id))
+            .filter(|id| **id != node && !lost.contains(id) && !stalled.contains(id))
             .filter_map(|id| state.nodes().get(id));
         let left: Vec<NodeId> = others
             .filter(|it| it.status == NodeStatus::Active && !it.is_shut_down)

@@ -3,6 +3,7 @@
 //! Read `problems.rs` first, which finds the problems that `status` lists.
 //!
 //! - `sick_nodes.rs` describes the conditions of nodes.
+//! - `voter_problems.rs` finds the problems of consensus.
 //! - `memory_problems.rs` finds the problems about memory and swap.
 //! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `webhook_problems.rs` finds the problems about webhooks.
@@ -32,4 +33,5 @@ pub(crate) mod runtime_problems;
 pub(crate) mod shared_bots;
 pub(crate) mod sick_nodes;
 mod uncopied;
+pub(crate) mod voter_problems;
 pub(crate) mod webhook_problems;

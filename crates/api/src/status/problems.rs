@@ -10,8 +10,8 @@ use fleet_control::{
     network::ports,
 };
 use fleet_core::{
-    Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Role,
-    Schedulable, State,
+    Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Schedulable,
+    State,
     model::{AgentSpec, Backups, ConditionKind, Network, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
@@ -334,25 +334,7 @@ fn unstable_node(node: &Node, why: &Instability) -> Problem {
     }
 }
 
-/// Returns the number of voters, and how many of them are up and not among the `lost`.
-pub(crate) fn voters(state: &State, lost: &[NodeId]) -> (usize, usize) {
-    let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
-    voters.fold((0, 0), |(all, up), node| {
-        let is_up = node.status == NodeStatus::Active && !lost.contains(&node.id);
-        (all + 1, up + usize::from(is_up))
-    })
-}
-
 fn nodes(state: &State, found: &mut Vec<Problem>) {
-    let (all, up) = voters(state, &[]);
-    let spare = up - (up.min(all / 2 + 1));
-    if all > 1 && spare == 0 {
-        let message =
-            format!("{up} of {all} voters are up: the loss of one more stops the cluster");
-        let action =
-            "bring a voter back, `fleet-cluster node promote` a worker, or join another node";
-        found.push(problem("NO_SPARE_VOTER", message, action));
-    }
     for node in state.nodes().values() {
         let mut own = Vec::new();
         of_node(state, node, &mut own);

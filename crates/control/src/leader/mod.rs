@@ -43,7 +43,9 @@ use tokio::task::JoinSet;
 
 use self::{
     agents::{evictions, hosts, placing, relocation},
-    cluster::{fencing, healing, keys, links, meeting, outages, raft_members, signs, voters},
+    cluster::{
+        fencing, healing, keys, links, meeting, outages, own_clock, raft_members, signs, voters,
+    },
     driver::{Driver, Duty, Rhythm, Topic},
     homes::{backups, copies, lists, uncopied},
     hosting::{purges, usage},
@@ -129,6 +131,7 @@ impl Leader {
         self.start(loops, links::RHYTHM, links::run);
         self.start(loops, signs::RHYTHM, signs::run);
         self.start(loops, signs::lease_port::RHYTHM, signs::lease_port::run);
+        self.start(loops, own_clock::RHYTHM, own_clock::run);
         self.start(loops, tasks::RHYTHM, |leader, duty| tasks::run(leader, duty, term));
         self.start(loops, tasks::schedules::RHYTHM, tasks::schedules::run);
         self.start(loops, tasks::preparing::RHYTHM, tasks::preparing::run);

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use fleet_client::{Identity, cause, connect_node, is_refused_by_clock};
 use fleet_core::NodeAddress;
 use fleet_proto::host::{TryPortsRequest, machine_service_client::MachineServiceClient};
+pub use fleet_raft::CLOCK_TOLERANCE_MS;
 use fleet_runtime::clock;
 use fleet_types::{HostPort, NodeId, Timestamp};
 use futures::future::join_all;
@@ -16,8 +17,6 @@ use tonic::{Code, Status};
 
 /// Most addresses that a node tries for one call.
 pub const ADDRESSES_MAX: usize = 64;
-/// Largest difference between two clocks that counts as none, in milliseconds.
-pub const CLOCK_TOLERANCE_MS: u64 = 5_000;
 /// Longest time to wait for a connection. The kernel repeats a lost first packet after a second.
 const CONNECTING: Duration = Duration::from_secs(2);
 /// Longest time to wait for a node that tries ports.

@@ -55,6 +55,15 @@ pub(crate) struct Remembered {
 }
 
 impl Remembered {
+    /// Notes an answer that `began` at this time, and has the state with this `number`.
+    pub(crate) fn note_answer(&mut self, has_changes: bool, began: Instant, number: StateNumber) {
+        if has_changes || self.base == 0 {
+            self.base = rand::random_range(1..=u64::MAX);
+        }
+        self.synced = Some(began);
+        self.number = number;
+    }
+
     /// Returns the state of a copy whose node has listed its files.
     pub(crate) fn listed(index: Index, abilities: Abilities) -> Self {
         let number: StateNumber = StateNumber::default();

@@ -31,6 +31,9 @@ impl ::prost::Name for AppendEntriesRequest {
 /// Response of RaftService.AppendEntries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendEntriesResponse {
+    /// The follower's calendar time, in milliseconds since 1970; 0 before release 0.7.0.
+    #[prost(uint64, tag = "4")]
+    pub time_ms: u64,
     /// Outcome of the request.
     #[prost(oneof = "append_entries_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_entries_response::Result>,

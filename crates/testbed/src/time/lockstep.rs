@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{START, TURN};
+use super::{SKIPPED, START, TURN};
 
 /// Length of a turn, and so the round-trip time between two machines.
 const TICK: Duration = Duration::from_millis(25);
@@ -59,10 +59,11 @@ impl Lockstep {
         Stepped { runtime, start, network }
     }
 
-    /// Gives each machine one turn.
-    pub(crate) fn tick<'a>(&mut self, machines: impl Iterator<Item = &'a Stepped>) {
+    /// Gives each machine one turn. Its calendar is ahead by the time beside it.
+    pub(crate) fn tick<'a>(&mut self, machines: impl Iterator<Item = (&'a Stepped, Duration)>) {
         self.now += TICK;
-        for Stepped { runtime, start, network } in machines {
+        for (Stepped { runtime, start, network }, ahead) in machines {
+            *SKIPPED.lock().expect("no holder panics") = ahead;
             *START.lock().expect("no holder panics") = Some(*start);
             network::replace_for_tests(Some(network.clone()));
             runtime.block_on(async { sleep_until(*start + self.now).await });

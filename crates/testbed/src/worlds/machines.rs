@@ -151,6 +151,7 @@ impl Founding {
     ) -> Result<(), String> {
         let folder = folder_in_memory();
         copy_tree(&self.folder.path().join("."), folder.path());
+        stage.notes().folder = folder.path().to_owned();
         let switch = &stage.world.switch;
         let mut clock = Lockstep::resume_at(FOUNDED);
         let operator = clock.add(switch.plug(NodeId(0)));
@@ -174,7 +175,9 @@ impl Founding {
                     machines.insert(me.node, machine);
                 }
             }
-            clock.tick(machines.values().chain([&operator]));
+            let ahead: BTreeMap<NodeId, Duration> = stage.notes().calendars_ahead.clone();
+            let all = machines.iter().chain([(&NodeId(0), &operator)]);
+            clock.tick(all.map(|(id, it)| (it, ahead.get(id).copied().unwrap_or_default())));
         }
         playing.now_or_never().and_then(Result::ok).unwrap_or(Err("a task has panicked".into()))
     }

@@ -1,6 +1,10 @@
 //! Lets a test write the plot of a world, for faults that only the network in memory can cause.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use fleet_client::{GrantToken, Identity, Link, connect_any_member, with_token};
 use fleet_control::data_dir::NodeFile;
@@ -89,11 +93,30 @@ impl Scene {
         (1..=self.stage.nodes.len()).for_each(|other| self.block(other, number, Port::Peer));
     }
 
+    /// Drops all packets to the ports of a node, even those of the node itself.
+    pub fn close_ports(&self, number: usize) {
+        for other in 1..=self.stage.nodes.len() {
+            PORTS.iter().for_each(|port| self.block(other, number, *port));
+        }
+    }
+
+    /// Sets the calendar of a node ahead of the true time.
+    pub fn set_calendar_ahead(&self, number: usize, ahead: Duration) {
+        self.stage.notes().calendars_ahead.insert(self.node(number).node, ahead);
+    }
+
     /// Cuts the power of a node for a second, and gives its daemon a second to start.
     pub async fn restart(&self, number: usize) {
+        self.restart_with(number, |_| {}).await;
+    }
+
+    /// Does [`Scene::restart`], and lets `change` work on the data directory while the node is off.
+    pub async fn restart_with(&self, number: usize, change: impl FnOnce(&Path)) {
         let node = self.node(number).node;
         self.stage.switch_off(node, false);
         sleep(SECOND).await;
+        let data: PathBuf = self.stage.notes().folder.join(self.node(number).name.as_str());
+        change(&data);
         self.stage.world.switch.set_power(node, true);
         sleep(SECOND).await;
     }

@@ -40,6 +40,10 @@ pub(super) struct Notes {
     pub(super) switched_off: Vec<NodeId>,
     /// Time at which each machine was last switched off.
     pub(super) off_ms: BTreeMap<NodeId, u64>,
+    /// Time by which the calendar of each machine is ahead.
+    pub(super) calendars_ahead: BTreeMap<NodeId, Duration>,
+    /// The folder with the data directories of the machines.
+    pub(super) folder: std::path::PathBuf,
 }
 
 /// One world.

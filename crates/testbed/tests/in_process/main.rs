@@ -28,6 +28,7 @@ mod health;
 mod hosting;
 mod http_api;
 mod http_tasks;
+mod leaders;
 mod loops;
 mod management;
 mod manifests;

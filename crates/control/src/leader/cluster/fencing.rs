@@ -18,6 +18,7 @@ use tonic::Code;
 use crate::{
     leader::{
         Leader, RETRY,
+        cluster::signs::lease_port,
         driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
     },
     lease::table::OverdueNode,
@@ -36,7 +37,9 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         }
         let (overdue, next_ms) =
             leader.raft.read(|state| leader.leases.overdue(state, &leader.timing));
-        for node in &overdue {
+        let may_fence: bool =
+            overdue.is_empty() || !duty.wait(lease_port::must_give_up(&leader)).await;
+        for node in overdue.iter().filter(|_| may_fence) {
             fence(&leader, &mut duty, *node).await;
         }
         for (node, since) in leader.raft.read(|s| leader.leases.ended_holds(s, &leader.timing)) {

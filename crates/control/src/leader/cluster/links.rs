@@ -99,6 +99,7 @@ impl Findings {
 pub struct Links {
     findings: Mutex<Findings>,
     pub(in crate::leader) probes: super::signs::Probes,
+    pub(in crate::leader) handovers: super::signs::lease_port::Handovers,
 }
 
 impl Links {

@@ -4,6 +4,7 @@
 //! - `healing.rs` takes agents and the lead away from sick nodes.
 //! - `signs/` collects the measurements that show a sick node.
 //! - `links.rs` looks for blocked ports and wrong clocks.
+//! - `own_clock.rs` takes the lead from a voter with a wrong clock.
 //! - `outages.rs` records times without a majority.
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
@@ -16,6 +17,7 @@ pub mod keys;
 pub mod links;
 pub(super) mod meeting;
 pub(super) mod outages;
+pub(super) mod own_clock;
 pub(super) mod raft_members;
 pub(super) mod signs;
 pub(super) mod voters;

@@ -1,0 +1,62 @@
+//! Finds the problems of consensus: too few voters, and logs that stand still.
+
+use fleet_core::{Node, NodeStatus, Role, State};
+use fleet_proto::v1::Problem;
+use fleet_raft::{STALL, Stalls};
+use fleet_types::NodeId;
+
+use super::problems::{about_node, problem};
+
+/// Returns the number of voters, and how many of them are up and not among the `lost`.
+pub(crate) fn voters(state: &State, lost: &[NodeId]) -> (usize, usize) {
+    let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
+    voters.fold((0, 0), |(all, up), node| {
+        let is_up = node.status == NodeStatus::Active && !lost.contains(&node.id);
+        (all + 1, up + usize::from(is_up))
+    })
+}
+
+fn of_stalled(node: &Node) -> Problem {
+    let message = format!(
+        "node {} ({}) renews its lease, but has taken no entry of the log for {} s or more, so its \
+         vote does not count",
+        node.id,
+        node.name,
+        STALL.as_secs()
+    );
+    let action = "check the disk of its data directory and its port 7401 with `fleet-cluster \
+                  doctor` there; a voter that receives a large snapshot recovers by itself";
+    about_node(node.id, problem("VOTER_STALLED", message, action))
+}
+
+/// Returns the problems of the voters. `is_explained` says whether a node's silence has another
+/// problem, or gets one soon.
+pub(crate) fn find(
+    state: &State,
+    stalls: &Stalls,
+    is_explained: impl Fn(&Node) -> bool,
+) -> Vec<Problem> {
+    let mut found: Vec<Problem> = Vec::new();
+    if stalls.is_commit_stalled {
+        let message = format!(
+            "nothing has been committed for {} s or more: no command takes effect, no lost node is \
+             fenced, and the states of nodes and agents may be out of date",
+            STALL.as_secs()
+        );
+        let action = "bring a majority of the voters back, and check the disks of their data \
+                      directories with `fleet-cluster doctor`";
+        found.push(problem("NOTHING_COMMITS", message, action));
+    }
+    let (all, up) = voters(state, &Vec::from_iter(stalls.voters.iter().copied()));
+    if all > 1 && up <= all / 2 + 1 {
+        let message =
+            format!("{up} of {all} voters are up: the loss of one more stops the cluster");
+        let action =
+            "bring a voter back, `fleet-cluster node promote` a worker, or join another node";
+        found.push(problem("NO_SPARE_VOTER", message, action));
+    }
+    let stalled = stalls.voters.iter().filter_map(|id| state.nodes().get(id));
+    let stalled = stalled.filter(|it| it.status == NodeStatus::Active && !is_explained(it));
+    found.extend(stalled.map(of_stalled));
+    found
+}

@@ -1,0 +1,125 @@
+//! A leader checks its own position and its clock, and counts only the voters that take entries.
+
+use std::{path::Path, process::Command, time::Duration};
+
+use fleet_proto::v1::{
+    self, ClusterStatus, cluster_service_client::ClusterServiceClient,
+    fleet_service_client::FleetServiceClient, node_service_client::NodeServiceClient,
+};
+use fleet_testbed::worlds::Scene;
+use tokio::time::{sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const TWO_DAYS: Duration = Duration::from_secs(2 * 24 * 3_600);
+
+async fn status(scene: &Scene, number: usize) -> ClusterStatus {
+    let mut cluster = ClusterServiceClient::new(scene.admin(number));
+    let answer = cluster.get_cluster_status(v1::GetClusterStatusRequest::default()).await;
+    answer.unwrap().into_inner().status.unwrap()
+}
+
+async fn has_problem(scene: &Scene, number: usize, reason: &str) -> bool {
+    status(scene, number).await.problems.iter().any(|it| it.reason == reason)
+}
+
+/// Creates a fleet through a node, and returns the calendar time of that entry, in seconds.
+async fn create_fleet(scene: &Scene, number: usize, name: &str) -> Option<i64> {
+    let fleet = Some(v1::Fleet::default());
+    let request = v1::CreateFleetRequest { fleet_id: name.into(), fleet, ..Default::default() };
+    let mut fleets = FleetServiceClient::new(scene.admin(number));
+    let answer = timeout(SECOND * 10, fleets.create_fleet(request)).await.ok()?.ok()?;
+    Some(answer.into_inner().fleet?.create_time?.seconds)
+}
+
+/// Returns the leader and the two followers of three voters that have settled.
+async fn roles(scene: &Scene) -> [usize; 3] {
+    scene.leader(1).await;
+    sleep(SECOND * 10).await;
+    let leader = scene.leader(1).await;
+    [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
+}
+
+fn copy(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to);
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[test]
+fn a_leader_that_not_even_its_own_node_can_call_gives_up_and_stays_back() {
+    Scene::play(3, 0, |scene| async move {
+        let [shut, sound, other] = roles(&scene).await;
+        let before = status(&scene, sound).await.nodes;
+        scene.close_ports(shut);
+        sleep(SECOND * 15).await;
+        let leader = scene.leader(sound).await;
+        assert_ne!(leader, shut);
+        let after = status(&scene, leader).await.nodes;
+        for number in [sound, other] {
+            assert_eq!(
+                after[number - 1].epoch,
+                before[number - 1].epoch,
+                "n{number} lost its lease"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_voter_whose_log_went_back_is_filled_again() {
+    Scene::play(3, 0, |scene| async move {
+        let [leader, old, other] = roles(&scene).await;
+        scene.restart_with(old, |data| copy(data, &data.with_extension("image"))).await;
+        for name in ["one", "two", "three"] {
+            create_fleet(&scene, leader, name).await.unwrap();
+        }
+        sleep(SECOND * 5).await;
+        scene.restart_with(old, |data| copy(&data.with_extension("image"), data)).await;
+        sleep(SECOND * 5).await;
+        scene.cut_off(&[other]);
+        assert!(create_fleet(&scene, leader, "four").await.is_some(), "nothing commits");
+    });
+}
+
+#[test]
+fn a_voter_that_takes_no_entries_is_no_spare() {
+    Scene::play(3, 0, |scene| async move {
+        let [leader, stalled, other] = roles(&scene).await;
+        let name = status(&scene, leader).await.nodes[other - 1].name.clone();
+        let needs_other = async || {
+            let request = v1::PlanNodeLossRequest { name: name.clone() };
+            let plan = NodeServiceClient::new(scene.admin(leader)).plan_node_loss(request).await;
+            plan.unwrap().into_inner().majority_lost
+        };
+        assert!(!needs_other().await && !has_problem(&scene, leader, "NO_SPARE_VOTER").await);
+        scene.stall_log(stalled);
+        sleep(SECOND * 14).await;
+        assert!(has_problem(&scene, leader, "NO_SPARE_VOTER").await);
+        assert!(needs_other().await);
+    });
+}
+
+#[test]
+fn a_leader_whose_clock_jumps_hands_over_before_it_dates_an_entry() {
+    Scene::play(3, 0, |scene| async move {
+        let [wrong, sound, _] = roles(&scene).await;
+        let before = create_fleet(&scene, sound, "before").await.unwrap();
+        scene.set_calendar_ahead(wrong, TWO_DAYS);
+        let during = create_fleet(&scene, wrong, "during").await;
+        assert!(during.is_none_or(|at| at < before + 60), "{during:?} after {before}");
+        sleep(SECOND * 5).await;
+        assert_ne!(scene.leader(sound).await, wrong);
+        assert!(create_fleet(&scene, sound, "after").await.unwrap() < before + 60);
+    });
+}
+
+#[test]
+fn a_leader_stays_if_all_clocks_jump_together() {
+    Scene::play(3, 0, |scene| async move {
+        let [leader, ..] = roles(&scene).await;
+        let term = status(&scene, leader).await.term;
+        (1..=3).for_each(|number| scene.set_calendar_ahead(number, TWO_DAYS));
+        assert!(create_fleet(&scene, leader, "later").await.is_some());
+        sleep(SECOND * 5).await;
+        assert_eq!(status(&scene, leader).await.term, term);
+    });
+}
