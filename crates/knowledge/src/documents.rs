@@ -14,6 +14,17 @@ use crate::{
     word,
 };
 
+/// Fewer letters beyond ASCII make the guess of an encoding unreliable.
+const TELLING_LETTERS_MIN: usize = 12;
+
+fn is_encoding_in_doubt(bytes: &[u8]) -> bool {
+    // UTF-16 and the formats of office programs have zeros.
+    let is_text = !bytes.contains(&0) && !bytes.starts_with(b"%PDF-");
+    is_text
+        && str::from_utf8(bytes).is_err()
+        && bytes.iter().filter(|it| !it.is_ascii()).count() < TELLING_LETTERS_MIN
+}
+
 pub(crate) fn read(name: &str, bytes: &[u8]) -> Result<Document> {
     ensure!(!bytes.is_empty(), "is empty: save it again");
     let mut document = Document::default();
@@ -28,6 +39,9 @@ pub(crate) fn read(name: &str, bytes: &[u8]) -> Result<Document> {
         "md" | "markdown" | "txt" | "" => markdown::add(&mut document, &text()?),
         _ => bail!("has an unknown format: save it as PDF, DOCX, XLSX, CSV, Markdown or text"),
     }?;
+    if is_encoding_in_doubt(bytes) {
+        document.warn("few letters tell its encoding, so check them, or save it as UTF-8");
+    }
     document.warn_of_tallies();
     if document.passages.is_empty() {
         ensure!(document.warning.is_empty(), "shows no text: {}", document.warning);

@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::Result;
 
-use self::headings::{Verdict, has_digits, joined, judge, shape};
+use self::headings::{Verdict, has_digits, has_twins, joined, judge, shape};
 use crate::passages::{Document, HEADING_LETTERS_MAX, one_line};
 
 /// Number of rows that tell the separator and the headings.
@@ -151,7 +151,9 @@ impl Table {
             self.titles.pop();
         }
         if self.fresh_sections == 0 || row.follows_gap {
-            self.sections.retain(|it| it.0 > emphasis);
+            // A plain row below a gap may as well be the next section as a part of the last one.
+            let ends_all = emphasis == 0 && row.follows_gap && self.fresh_sections == 0;
+            self.sections.retain(|it| it.0 > emphasis && !ends_all);
             self.fresh_sections = 0;
         }
         self.sections.push((emphasis, cell.text.clone()));
@@ -187,6 +189,14 @@ impl Table {
         if self.follows_gap && self.widest > 0 && is_foreign {
             self.headings = Row::default();
             self.sections.drain(..self.sections.len() - self.fresh_sections);
+        }
+        if row.follows_gap
+            && self.widest > 0
+            && self.fresh_sections == 0
+            && !self.sections.is_empty()
+        {
+            self.sections.clear();
+            document.warn("an empty row ends a section: remove the row if the section goes on");
         }
         if let Some(heading) = self.headings.cells.first() {
             self.shapes.extend(shapes);
@@ -230,6 +240,9 @@ pub(crate) fn add_rows(document: &mut Document, rows: impl IntoIterator<Item = R
         }
         match judge(&table, &headings, &below[depth..]) {
             Verdict::Headings => {
+                if has_twins(&headings) {
+                    document.warn("a heading repeats: if tables stand side by side, stack them");
+                }
                 table.begin(headings);
                 for row in [row].into_iter().chain(ahead.drain(..depth)) {
                     table.add(document, &row, &Row::default())?;

@@ -31,6 +31,21 @@ struct Reader {
     /// The instructions of the open fields, one of which may be a link.
     fields: Vec<String>,
     rows: Vec<Row>,
+    /// Number of unknown symbols since the last paragraph or cell.
+    unread_symbols: usize,
+}
+
+/// Returns the sign for a tick or a tick box of a symbol font.
+fn tick(symbol: &Element) -> Option<&'static str> {
+    let code = u16::from_str_radix(symbol.get("char")?, 16).ok()? & 0xff;
+    Some(match (symbol.get("font")?, code) {
+        ("Wingdings", 0xfe) | ("Wingdings 2", 0x52) => "☑",
+        ("Wingdings", 0xfd) | ("Wingdings 2", 0x53 | 0x54) => "☒",
+        ("Wingdings", 0x6f | 0xa8) | ("Wingdings 2", 0xa3) => "☐",
+        ("Wingdings", 0xfc) | ("Wingdings 2", 0x50) => "✓",
+        ("Wingdings", 0xfb) | ("Wingdings 2", 0x4f) => "✗",
+        _ => return None,
+    })
 }
 
 /// Returns the elements of a name, also those inside content controls.
@@ -88,6 +103,12 @@ impl Reader {
             "t" => return runs.push(look, &element.own_text()),
             "tab" | "br" | "cr" => runs.push(look, " "),
             "noBreakHyphen" => runs.push(look, "-"),
+            "sym" if let Some(sign) = tick(element) => runs.push(look, sign),
+            "sym" => self.unread_symbols += 1,
+            "checkBox" => {
+                let is_ticked = element.switch("checked").or(element.switch("default"));
+                runs.push(look, if is_ticked == Some(true) { "☑" } else { "☐" });
+            }
             "footnoteReference" => runs.push(Look { is_raised: true, ..look }, "*"),
             "fldChar" if element.get("fldCharType") == Some("begin") => {
                 self.fields.push(String::new())
@@ -127,6 +148,7 @@ impl Reader {
         let mut runs = Runs::default();
         self.push_text(&mut runs, element, None, Look::default());
         document.tally(HIDDEN_TEXTS, usize::from(runs.has_hidden()));
+        document.tally("symbols that are left out", take(&mut self.unread_symbols));
         runs
     }
 

@@ -71,7 +71,14 @@ fn parse(code: &str) -> Option<Vec<NumberFormat>> {
             _ => section.push(letter),
         }
     }
-    let parse = |it: &String| NumberFormat::parse(if it.is_empty() { "\"\"" } else { it }).ok();
+    let parse = |code: &String| {
+        let format = NumberFormat::parse(if code.is_empty() { "\"\"" } else { code }).ok()?;
+        // The library forgets a text before a fraction.
+        let prefix: &str = code.split(['#', '?', '0']).next()?;
+        let is_cut = section(&format).metadata.format_type == FormatType::Fraction
+            && prefix.contains(|it: char| it.is_alphabetic() || "$€£".contains(it));
+        (!is_cut).then_some(format)
+    };
     sections.iter().map(parse).collect()
 }
 
@@ -88,6 +95,15 @@ fn nearest_fraction(size: f64, digits: u8) -> f64 {
         .unwrap_or(size)
 }
 
+/// Puts the unit of a format after a fraction, because the library drops it.
+fn with_literals(section: &Section, fraction: &str) -> String {
+    String::from_iter(section.parts.iter().map(|part| match part {
+        FormatPart::Literal(text) | FormatPart::EscapedLiteral(text) => text.as_str(),
+        FormatPart::Fraction { .. } => fraction,
+        _ => "",
+    }))
+}
+
 /// Shows a number without its sign, and rounds where the library differs from LibreOffice.
 fn show_size(format: &NumberFormat, size: f64, styles: &Styles) -> Option<String> {
     let section = section(format);
@@ -101,8 +117,9 @@ fn show_size(format: &NumberFormat, size: f64, styles: &Styles) -> Option<String
     for part in &section.parts {
         match part {
             FormatPart::Fraction { denominator: FractionDenom::UpToDigits(digits), .. } => {
-                return show(nearest_fraction(size, *digits));
+                return Some(with_literals(section, &show(nearest_fraction(size, *digits))?));
             }
+            FormatPart::Fraction { .. } => return Some(with_literals(section, &text)),
             FormatPart::Scientific { .. } if size == 0.0 => {
                 let exponent = section.parts.iter().rev().take_while(|it| *it != part).count();
                 return Some(text.replace("+00", &format!("+{}", "0".repeat(exponent))));

@@ -49,7 +49,7 @@ fn is_value_in_words(text: &str) -> bool {
     VALUE_WORDS.split(',').any(|it| text == it)
 }
 
-fn has_twins(row: &Row) -> bool {
+pub(super) fn has_twins(row: &Row) -> bool {
     HashSet::<_>::from_iter(row.cells.iter().map(|it| &it.text)).len() < row.cells.len()
 }
 

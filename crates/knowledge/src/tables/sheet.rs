@@ -12,6 +12,9 @@ use crate::{
 
 /// More cells would not fit into the memory of the program.
 const CELLS_MAX: usize = 5_000_000;
+/// Nobody sees a column below this width, in letters, or a row below this height, in points.
+pub(super) const WIDTH_MIN: f64 = 0.5;
+pub(super) const HEIGHT_MIN: f64 = 2.0;
 
 /// A row and a column, counted from 0.
 pub(super) type Position = (u32, u32);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     formats::{RichText, Styles},
-    sheet::{Position, Sheet},
+    sheet::{HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
     workbook::{HIDDEN_SHEETS, NO_WORKBOOK},
 };
 use crate::{
@@ -238,15 +238,17 @@ impl Workbook {
                     }
                 }
                 ROW => {
-                    let [row, .., flags] = record.words::<7>().context(DAMAGED)?;
-                    sheet.hidden_rows.0.extend((flags & 0x20 != 0).then_some((row, row)));
+                    let [row, _, _, height, _, _, flags] = record.words().context(DAMAGED)?;
+                    let is_low =
+                        flags & 0x40 != 0 && f64::from(height & 0x7fff) / 20.0 < HEIGHT_MIN;
+                    sheet.hidden_rows.0.extend((flags & 0x20 != 0 || is_low).then_some((row, row)));
                 }
                 COL_INFO => {
                     let [first, last, width, _, flags] = record.words().context(DAMAGED)?;
-                    sheet
-                        .hidden_columns
-                        .0
-                        .extend((flags & 1 != 0 || width == 0).then_some((first, last)));
+                    sheet.hidden_columns.0.extend(
+                        (flags & 1 != 0 || f64::from(width) / 256.0 < WIDTH_MIN)
+                            .then_some((first, last)),
+                    );
                 }
                 MERGE_CELLS => {
                     for _ in 0..record.word().context(DAMAGED)? {

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     formats::{RichText, Styles},
-    sheet::{Position, Sheet},
+    sheet::{HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
     workbook::HIDDEN_SHEETS,
 };
 use crate::{
@@ -125,15 +125,20 @@ impl Workbook {
         let mut sheet = Sheet::default();
         let mut next: Position = (0, 0);
         walk(part(archive, name).context(DAMAGED)?, &["c"], |it| {
-            let is_hidden = |size| it.is_set("hidden") || it.number(size) == Some(0.0);
+            let is_hidden = |size, least| {
+                it.is_set("hidden") || it.number(size).is_some_and(|it: f64| it < least)
+            };
             let index = |name| it.number::<u32>(name)?.checked_sub(1);
             match it.name.as_str() {
-                "col" if is_hidden("width") => {
+                "col" if is_hidden("width", WIDTH_MIN) => {
                     sheet.hidden_columns.0.extend(index("min").zip(index("max")))
                 }
                 "row" => {
                     next = (index("r").unwrap_or(next.0), 0);
-                    sheet.hidden_rows.0.extend(is_hidden("ht").then_some((next.0, next.0)));
+                    sheet
+                        .hidden_rows
+                        .0
+                        .extend(is_hidden("ht", HEIGHT_MIN).then_some((next.0, next.0)));
                 }
                 "/row" => next.0 = next.0.saturating_add(1),
                 "c" => {
@@ -184,7 +189,12 @@ pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>, main: &str
     let name_of = |kind| target_of_type(main, &parts, kind).unwrap_or(format!("xl{kind}.xml"));
     let mut workbook = Workbook::default();
     if let Some(source) = part(archive, &name_of("/styles")) {
-        walk(source, &["numFmts", "fonts", "cellXfs"], |it| {
+        walk(source, &["numFmts", "fonts", "cellXfs", "dxf"], |it| {
+            let is_struck = it.child("font").is_some_and(|it| look(it).is_struck);
+            if it.name == "dxf" && (is_struck || it.child("numFmt").is_some()) {
+                document
+                    .warn("conditional formats do not apply, so check the cells that they change");
+            }
             workbook.read_style(&it);
             Ok(())
         })?;

@@ -59,6 +59,26 @@ fn a_row_has_its_titles_and_its_section() {
 }
 
 #[test]
+fn an_empty_row_ends_a_section() {
+    check(&[
+        ("Pie,Price/VEGAN/Fig,3//Meat pies/Beef,5", "[Meat pies] Pie: Beef | Price: 5"),
+        ("Pie,Price/VEGAN/Fig,3//Beef,5", "[] Pie: Beef | Price: 5"),
+    ]);
+}
+
+#[test]
+fn tables_side_by_side_have_a_warning() {
+    let reading = read("a.csv", "Drink,Price,,Pie,Price\nTea,2,,Fig,3\nMate,,,Nut,1");
+    assert!(reading.warning.contains("side by side"), "{reading:#?}");
+}
+
+#[test]
+fn an_encoding_that_few_letters_decide_has_a_warning() {
+    assert!(read("a.csv", b"Soup;Price\n\xafurek;12 z\xb3").warning.contains("as UTF-8"));
+    assert_eq!(read("a.csv", "Soup;Price\nŻurek;12 zł").warning, "");
+}
+
+#[test]
 fn a_second_table_has_nothing_of_the_first() {
     check(&[
         (

@@ -37,6 +37,16 @@ fn word_marks_struck_and_raised_text() {
 }
 
 #[test]
+fn word_keeps_tick_boxes_and_warns_of_other_symbols() {
+    let symbol = |code| format!(r#"<r><sym font="Wingdings" char="{code}"/></r>"#);
+    let field = r#"<r><fldChar><ffData><checkBox><checked/></checkBox></ffData></fldChar></r>"#;
+    let symbols = ["F0FE", "F0A8", "F04A"].map(symbol).concat();
+    let reading = docx(&format!("<p>{}{symbols}{field}</p>", run("", "Vegan: ")));
+    assert_eq!(reading.with("Vegan"), "[] Vegan: ☑☐☑");
+    assert_eq!(reading.warning, "symbols that are left out: 1");
+}
+
+#[test]
 fn a_link_keeps_its_address() {
     let words = run("", "Book");
     let field = r#"<r><fldChar fldCharType="begin"/>

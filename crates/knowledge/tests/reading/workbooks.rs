@@ -66,6 +66,35 @@ fn a_workbook_with_faulty_markup_gives_its_bare_values_with_a_warning() {
 }
 
 #[test]
+fn a_fraction_keeps_its_unit() {
+    let ham = |code: &str| {
+        let code = code.replace('"', "&quot;");
+        let styles = format!(
+            r#"<numFmts><numFmt numFmtId="164" formatCode="{code}"/></numFmts>
+            <cellXfs><xf numFmtId="164"/></cellXfs>"#
+        );
+        let row = r#"<row><c t="str"><v>Ham</v></c><c><v>1.5</v></c></row>"#;
+        read("a.xlsx", xlsx("", &styles, row))
+    };
+    assert_eq!(ham(r#"# ?/?" kg""#).with("Ham"), "[row 1, List] Ham | 1 1/2 kg");
+    assert!(ham("\"from \"# ?/?").warning.contains("lack their format"));
+}
+
+#[test]
+fn a_row_that_is_too_low_to_be_seen_is_hidden() {
+    let row = |height, text| format!(r#"<row ht="{height}"><c t="str"><v>{text}</v></c></row>"#);
+    let reading = read("a.xlsx", xlsx("", "", &(row(12.0, "Tea") + &row(0.75, "secret"))));
+    assert!(reading.has("Tea") && !reading.has("secret"), "{reading:#?}");
+}
+
+#[test]
+fn a_conditional_format_that_strikes_values_out_has_a_warning() {
+    let styles = "<dxfs><dxf><font><strike/></font></dxf></dxfs>";
+    let reading = read("a.xlsx", xlsx("", styles, r#"<row><c t="str"><v>Tea</v></c></row>"#));
+    assert!(reading.warning.contains("conditional formats"), "{reading:#?}");
+}
+
+#[test]
 fn a_formula_without_a_value_has_a_warning() {
     let row = r#"<row><c t="str"><v>Tea</v></c><c><f>1+2</f><v/></c></row>"#;
     assert_eq!(read("a.xlsx", xlsx("", "", row)).warning, "formulas without a stored value: 1");
