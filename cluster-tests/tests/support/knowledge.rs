@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use cluster_tests::{Cluster, SHORT_TRIAL, Said, browser::Browser, checkout, nanobots, until};
+use cluster_tests::{
+    Cluster, SHORT_TRIAL, Said, browser::Browser, checkout, host_of, nanobots, until,
+};
 
 use super::{BOT, Cafe, see, upload};
 use crate::{
@@ -93,8 +95,13 @@ pub fn outlast_faults_of_the_model(cafe: &Cafe, phone: &mut Browser) {
     cafe.await_warning(None);
 
     cafe.get("vectors?state=other");
-    assert!(!cafe.search("rain").out.contains("Umbrella"));
+    // A node to which the bot is new needs no guest's search for the warning.
+    let host = host_of(&cafe.world.cluster.agent(BOT));
+    cafe.ok("agent move cafe/host", "");
     cafe.await_warning(Some("no passage has a vector of the present model"));
+    // The story later cuts the power of the bot's node, which must not be that of the page.
+    cafe.ok(&format!("agent move cafe/host n{host}"), "");
+    assert!(!cafe.search("rain").out.contains("Umbrella"));
     cafe.ok("knowledge embed cafe/host", "");
     assert!(cafe.search("rain").out.contains("Umbrella"));
     until(30, "the tokens of the vectors", || {

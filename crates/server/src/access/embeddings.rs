@@ -164,6 +164,17 @@ impl Agents {
         })
     }
 
+    /// Returns why the search of a bot would go by words now; empty if it would not.
+    pub(super) async fn check_search(&self, id: &AgentId) -> Result<String, Status> {
+        let coverage: Coverage = self.host.ask_history(id, &Order::ListKnowledge).await?.coverage;
+        let Some(embeddings) = self.embeddings_of(id) else { return Ok(String::new()) };
+        if coverage.passages == 0 || embeddings.lacking(&coverage) > 0 {
+            return Ok(embeddings.describe(&coverage));
+        }
+        // Only a call shows that the model fails, or that another one has its name.
+        Ok(self.search_here(id, SAMPLE, &without_turn()).await?.warning)
+    }
+
     /// Takes one step towards a vector for each passage.
     pub(super) async fn embed_here(
         &self,

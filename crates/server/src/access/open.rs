@@ -3,7 +3,6 @@
 use std::net::SocketAddrV4;
 
 use fleet_control::auth::gate::ROUTE_HEADER;
-use fleet_definition::history;
 use fleet_host::bot_tests;
 use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound};
 use fleet_proto::{
@@ -124,8 +123,7 @@ impl Backend for Agents {
     }
 
     async fn lacking_vectors(&self, id: &AgentId) -> Result<String, Status> {
-        let reply = self.host.ask_history(id, &history::Request::ListKnowledge).await?;
-        Ok(self.embeddings_of(id).map(|it| it.describe(&reply.coverage)).unwrap_or_default())
+        self.check_search(id).await
     }
 
     async fn pass_tests(&self, id: &AgentId) -> Result<(), Status> {
