@@ -5,7 +5,6 @@ use fleet_types::{AgentId, NodeId};
 
 use super::{
     commands::{get_agent_ref, put_agent_ref},
-    records::*,
     *,
 };
 use crate::storage as wire;
