@@ -96,10 +96,10 @@ pub fn mark_behind(agent: &Agent, known: &mut [KnownHome], node: NodeId, gaps: &
         return;
     };
     let Writes { list, given_up, .. } = agent.writes();
-    let progress = |state: &KnownHome| state.progress(list.as_ref());
+    let progress: (u64, u64) = copy.progress(list.as_ref());
     let is_rival = |it: &&mut KnownHome| (it.owner, it.generation) == (copy.owner, copy.generation);
     for state in known.iter_mut().filter(is_rival) {
-        let is_made_since = state.number() > gap.before && progress(state) <= progress(&copy);
+        let is_made_since = state.number() > gap.before && state.acknowledged <= progress;
         state.is_behind |= state.node == node || is_made_since || state.number() <= *given_up;
     }
 }
