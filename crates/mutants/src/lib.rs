@@ -51,6 +51,9 @@ pub enum Mutant {
     /// `earlier-round-counts`: a round of the copy also releases the acknowledgements that came
     /// while the round ran.
     EarlierRoundCounts,
+    /// `reads-without-quorum`: a node that takes itself for the leader answers reads, and checks
+    /// grants, without asking a quorum.
+    ReadsWithoutQuorum,
 }
 
 impl Mutant {
@@ -70,6 +73,7 @@ impl Mutant {
             Self::FencingHangs => "fencing-hangs",
             Self::OneFleetForPorts => "one-fleet-for-ports",
             Self::EarlierRoundCounts => "earlier-round-counts",
+            Self::ReadsWithoutQuorum => "reads-without-quorum",
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use fleet_core::State;
-use fleet_types::NodeId;
+use fleet_types::{NodeId, Timestamp};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::type_config::{LogId, StoredMembership};
@@ -20,6 +20,8 @@ pub(crate) struct Applied {
     pub(crate) state: State,
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
+    /// Time of the last command that was applied since the state was loaded.
+    pub(crate) at: Option<Timestamp>,
 }
 
 impl Applied {
@@ -110,7 +112,7 @@ mod tests {
         Command, InitCluster, NodeAddress, NodeReport, Operation, RULES, Record, RegisterNode,
         Role, apply,
     };
-    use fleet_types::{Labels, LeaseProfile, PortRange, Resources, Timestamp};
+    use fleet_types::{Labels, LeaseProfile, PortRange, Resources};
     use openraft::Membership;
 
     use super::*;

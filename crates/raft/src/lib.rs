@@ -7,18 +7,19 @@
 //!
 //! A file imports only from files that stand before it in this list:
 //!
-//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file`, `heartbeats`
-//!    and `election_timer` need no other file.
+//! 1. `error`, `thread`, `acknowledged`, `high_water`, `changes`, `snapshot_file`, `heartbeats`,
+//!    `answers` and `election_timer` need no other file.
 //! 2. `type_config` names the types that openraft works with, and `codec` converts them to
 //!    messages.
 //! 3. `tail`, `store`, `integrity` and `log_store` keep votes and log entries in RocksDB.
 //! 4. `snapshot` writes and reads snapshot files. `applied` holds the state in memory behind a
 //!    lock. `state_machine` applies committed entries to that state and copies changed records to
-//!    RocksDB. `saved` reads and writes the storage of a voter that does not run.
+//!    RocksDB. `saved` reads and writes the storage of a voter that does not run. `digest` takes
+//!    a checksum of the stored records, and `differences` compares those of the voters.
 //! 5. `network` calls other nodes over gRPC. `directory` knows their addresses, and `silences`
 //!    remembers times without a leader.
-//! 6. `config`, `pacing`, `purge`, `removal`, `status`, `shared` and `service` are parts of a
-//!    running node. [`Service`] answers the calls of other nodes.
+//! 6. `config`, `pacing`, `purge`, `removal`, `succession`, `status`, `shared` and `service` are
+//!    parts of a running node. [`Service`] answers the calls of other nodes.
 //! 7. `node` puts all parts together.
 //!
 //! # Guarantees
@@ -34,11 +35,14 @@
 #![forbid(unsafe_code)]
 
 mod acknowledged;
+mod answers;
 mod applied;
 mod changes;
 mod clocks;
 mod codec;
 mod config;
+mod differences;
+mod digest;
 mod directory;
 mod election_timer;
 mod error;
@@ -63,6 +67,7 @@ mod status;
 #[cfg(test)]
 mod storage_tests;
 mod store;
+mod succession;
 mod tail;
 mod thread;
 mod type_config;
@@ -70,6 +75,7 @@ mod type_config;
 pub use changes::Changes;
 pub use clocks::CLOCK_TOLERANCE_MS;
 pub use config::{LogLimits, RaftConfig};
+pub use differences::Difference;
 pub use error::{AFTER_DAMAGE, OpenError, ProposeError, ReadError};
 pub use network::Dial;
 pub use node::Node;

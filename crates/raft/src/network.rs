@@ -26,14 +26,16 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use tokio::{io::AsyncReadExt, runtime::Handle, sync::watch};
+use tokio::{io::AsyncReadExt, runtime::Handle, sync::watch, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status, transport::Channel};
 
 use crate::{
     acknowledged::Acknowledged,
+    answers::{PATIENCE, in_time},
     clocks::Clocks,
     codec::{get_log_id, get_vote, put_entry, put_log_id, put_meta, put_vote},
+    differences::Digests,
     election_timer::ElectionTimer,
     heartbeats::HeartbeatStream,
     silences::Silences,
@@ -70,6 +72,7 @@ pub(crate) struct Network {
     pub(crate) answered: Arc<Acknowledged>,
     pub(crate) silences: Arc<Silences>,
     pub(crate) clocks: Arc<Clocks>,
+    pub(crate) digests: Arc<Digests>,
     pub(crate) election_timer: Arc<ElectionTimer>,
     /// The runtime that sends snapshots. On the thread of consensus, encrypting a snapshot would
     /// delay heartbeats and votes.
@@ -90,6 +93,7 @@ pub(crate) struct Peer {
     answered: Arc<Acknowledged>,
     silences: Arc<Silences>,
     clocks: Arc<Clocks>,
+    digests: Arc<Digests>,
     election_timer: Arc<ElectionTimer>,
     aside: Handle,
     removed: watch::Sender<bool>,
@@ -98,6 +102,8 @@ pub(crate) struct Peer {
     /// True if openraft sends only single heartbeats to this peer.
     is_for_heartbeats: bool,
     heartbeats: Option<HeartbeatStream>,
+    /// Longest wait for the answer to an append.
+    patience: Duration,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -123,6 +129,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             answered,
             silences: self.silences.clone(),
             clocks: self.clocks.clone(),
+            digests: self.digests.clone(),
             election_timer: self.election_timer.clone(),
             aside,
             removed,
@@ -130,6 +137,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             client,
             is_for_heartbeats: false,
             heartbeats: None,
+            patience: PATIENCE,
         }
     }
 
@@ -171,19 +179,27 @@ impl Peer {
         self.client.clone().map_err(|status| unreachable(&status))
     }
 
-    /// Sends one heartbeat. openraft limits the time.
-    async fn send_heartbeat(&mut self, rpc: AppendEntriesRequest<TypeConfig>) -> StreamItem {
+    /// Sends one heartbeat. openraft sends the next one only after this call has ended.
+    async fn send_heartbeat(
+        &mut self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        ttl: Duration,
+    ) -> StreamItem {
         let client = self.client()?;
         let heartbeat = put_append(rpc, self.target);
         let sent = match self.heartbeats.take() {
-            Some(stream) => stream.send(heartbeat).await,
-            None => Box::pin(HeartbeatStream::open(client, heartbeat)).await,
+            Some(stream) => timeout(ttl, stream.send(heartbeat)).await,
+            None => {
+                timeout(ttl.max(OPENING), Box::pin(HeartbeatStream::open(client, heartbeat))).await
+            }
         };
-        let (stream, answer) = sent.map_err(|status| {
+        let sent = sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("a heartbeat")));
+        let (stream, mut answer) = sent.map_err(|status| {
             note_removal(&self.removed, &status);
             unreachable(&status)
         })?;
         self.clocks.note(self.target, answer.time_ms);
+        self.digests.note(NodeId(self.target), answer.digest.take());
         let result = get_appended(answer)?;
         // A follower ends the stream after a refusal.
         self.heartbeats = result.is_ok().then_some(stream);
@@ -203,6 +219,7 @@ impl Peer {
             leadership_transfer: rpc.leadership_transfer_from.is_some(),
             target: self.target,
             address: self.own.clone(),
+            handed_over_by: rpc.leadership_transfer_from.as_ref().map(put_vote),
         });
         request.set_timeout(ttl);
         let mut client: RaftServiceClient<Channel> = self.client()?;
@@ -335,7 +352,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return Box::pin(async move {
                 let mut answers = Vec::new();
                 while let Some(rpc) = input.next().await {
-                    answers.push(Ok(self.send_heartbeat(rpc).await?));
+                    answers.push(Ok(self.send_heartbeat(rpc, option.hard_ttl()).await?));
                 }
                 Ok(Box::pin(stream::iter(answers)) as BoxedStream<'s, StreamItem>)
             });
@@ -345,13 +362,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             // End the request stream when openraft drops the answers. Otherwise hyper would go on
             // polling it, and while the stream waits for entries it holds a lock of openraft.
             let (alive, answers_dropped) = tokio::sync::oneshot::channel::<()>();
+            let (count, sent) = watch::channel(0);
             let requests = begun(input)
                 .await
+                .inspect(move |_| count.send_modify(|sent| *sent += 1))
                 .map(move |rpc| put_append(rpc, target))
                 .take_until(answers_dropped);
             let mut client = self.client()?;
             let limit = option.soft_ttl().max(OPENING);
-            let opened = tokio::time::timeout(limit, client.append_entries(requests));
+            let opened = timeout(limit, client.append_entries(requests));
             let answers = match opened.await {
                 Ok(Ok(answers)) => answers.into_inner(),
                 Ok(Err(status)) => {
@@ -363,7 +382,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                     return Err(unreachable(&status));
                 }
             };
-            let items = answers.map(move |answer| {
+            let items = in_time(answers, sent, &mut self.patience).map(move |answer| {
                 let _until_dropped = &alive;
                 match answer {
                     Ok(answer) => get_appended(answer),
@@ -453,16 +472,14 @@ mod tests {
         assert_eq!(begun(Box::pin(none)).await.count().await, 0);
     }
 
-    #[tokio::test]
-    async fn the_first_request_is_taken_even_if_the_peer_is_unreachable() {
-        let nobody = Endpoint::from_static("http://127.0.0.1:1");
-        let dial: Dial = Arc::new(move |_, _| Ok(nobody.connect_lazy()));
+    fn network(peer: Endpoint) -> Network {
+        let dial: Dial = Arc::new(move |_, _| Ok(peer.connect_lazy()));
         let (acknowledged, aside) = (Arc::new(Acknowledged::new()), Handle::current());
         let (own, find): (String, Find) = (String::new(), Arc::new(|_| None));
         let removed = watch::Sender::new(false);
         let answered = acknowledged.clone();
         let silences = Arc::new(Silences::new(Duration::MAX, Duration::ZERO));
-        let mut network = Network {
+        Network {
             dial,
             own,
             find,
@@ -470,15 +487,34 @@ mod tests {
             answered,
             silences,
             clocks: Arc::new(Clocks::new(Default::default)),
+            digests: Arc::default(),
             election_timer: Arc::new(ElectionTimer::new(&LeaseTiming::of(LeaseProfile::Default))),
             aside,
             removed,
             spares: Spares::default(),
-        };
-        let mut peer = network.new_client(2, &Address::default()).await;
+        }
+    }
+
+    fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
         let vote = Vote { leader_id: LeaderId { term: 1, node_id: 1 }, committed: true };
-        let request =
-            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
+        AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_without_an_answer_ends_in_time() {
+        let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mute_url = format!("http://{}", mute.local_addr().unwrap());
+        let mut network = network(Endpoint::from_shared(mute_url).unwrap());
+        let mut peer = network.new_heartbeat_client(2, &Address::default()).await;
+        let sending = peer.stream_append(stream::iter([heartbeat()]), RPCOption::new(OPENING));
+        assert!(timeout(2 * OPENING, sending).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn the_first_request_is_taken_even_if_the_peer_is_unreachable() {
+        let mut network = network(Endpoint::from_static("http://127.0.0.1:1"));
+        let mut peer = network.new_client(2, &Address::default()).await;
+        let request = heartbeat();
         let (taken, is_taken) = std::sync::mpsc::channel();
         let requests = stream::iter([request]).inspect(move |_| taken.send(()).unwrap());
         let option = RPCOption::new(Duration::from_secs(1));

@@ -15,6 +15,7 @@ use std::{
 };
 
 use fleet_core::{Command, Outcome, Rejection, State};
+use fleet_mutants::{Mutant, planted};
 use fleet_proto::convert::storage::encode_batch;
 use fleet_types::NodeId;
 use openraft::{
@@ -35,6 +36,7 @@ use crate::{
     changes::Changes,
     clocks::Clocks,
     config::{RaftConfig, config},
+    differences::{Difference, Digests},
     directory::Directory,
     election_timer::ElectionTimer,
     error::{OpenError, ProposeError, ReadError},
@@ -50,6 +52,7 @@ use crate::{
     state_machine::StateMachine,
     status::{RaftStatus, StatusWatch},
     store::Store,
+    succession,
     thread::{Thread, Threads},
     type_config::{Address, Batch, LeaderId},
 };
@@ -92,6 +95,7 @@ impl Node {
         let machine = StateMachine::open(store, snapshots.clone(), changes.clone())
             .map_err(|error| explain(error.into()))?;
         let (applied, index) = (machine.shared(), machine.index());
+        let digests = Arc::new(Digests::new(machine.digester.latest.clone()));
         let acknowledged = Arc::new(Acknowledged::new());
         let answered = Arc::new(Acknowledged::after(options.downtime));
         let lease: Duration = Duration::from_millis(options.timing.holder_ms());
@@ -106,13 +110,14 @@ impl Node {
         let clocks: Arc<Clocks> = Arc::new(Clocks::new(options.calendar));
         let election_timer = Arc::new(ElectionTimer::new(&options.timing));
         let network = Network {
-            dial,
+            dial: dial.clone(),
             own,
             find,
             acknowledged: acknowledged.clone(),
             answered: answered.clone(),
             silences: silences.clone(),
             clocks: clocks.clone(),
+            digests: digests.clone(),
             election_timer: election_timer.clone(),
             aside,
             removed: removed.clone(),
@@ -146,12 +151,14 @@ impl Node {
                 acknowledged,
                 answered,
                 clocks,
+                digests,
                 silences,
                 election_timer,
                 longest_gap: std::sync::Mutex::default(),
                 gap_ended: Notify::new(),
                 last_round,
                 directory,
+                dial,
                 applied,
                 index,
                 changes,
@@ -251,8 +258,11 @@ impl Node {
     /// When this node does not lead, no quorum answers, or the entries are not applied in time. The
     /// caller may try again.
     pub async fn linearize(&self) -> Result<(), ReadError> {
+        let RaftStatus { term, voters, is_leader, .. } = self.status();
+        if is_leader && planted(Mutant::ReadsWithoutQuorum) {
+            return Ok(());
+        }
         // The leader is part of the quorum that answers this round.
-        let RaftStatus { term, voters, .. } = self.status();
         let began = Instant::now();
         self.inner.acknowledged.answering(term);
         let confirmed = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
@@ -379,6 +389,11 @@ impl Node {
     /// Returns the logs that stand still. Only the leader knows of any.
     pub fn stalls(&self) -> Stalls {
         self.inner.stalls.lock().expect("no holder panics").clone()
+    }
+
+    /// Returns the voters whose stored records differ from those of others. Only the leader knows.
+    pub fn differences(&self) -> Vec<Difference> {
+        self.inner.digests.differences(self.id(), &self.status().voters)
     }
 
     /// Returns a majority of the voters whose calendars agree, if this leader's calendar differs
@@ -527,9 +542,17 @@ impl Node {
     ) {
         let mut status = self.status();
         let Some(to) = self.successor(&(&status.voters - avoided)) else { return };
-        if self.inner.raft.trigger().transfer_leader(to.0).await.is_err() {
+        let Inner { raft, dial, directory, .. } = &*self.inner;
+        let led = pacing::vote(raft);
+        if led.leader_id.node_id != self.id().0 {
             return;
         }
+        let directory: Arc<Directory> = directory.clone();
+        let find: Find = Arc::new(move |node| directory.find(node));
+        if raft.trigger().transfer_leader(to.0).await.is_err() {
+            return;
+        }
+        self.thread().spawn(succession::follow(raft.clone(), dial.clone(), find, led));
         let handed_over = async {
             while status.is_leader || status.leader.is_none() {
                 status = self.status_after(&status).await;

@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use fleet_proto::{
-    raft::{RequestVoteRequest, raft_service_client::RaftServiceClient},
+    raft::{RequestVoteRequest, RequestVoteResponse, raft_service_client::RaftServiceClient},
     storage::Vote,
 };
 use fleet_types::NodeId;
@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Longest time to wait for the answers of the other voters.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Returns the position of another voter's log. `channel` leads to the peer listener of `other`.
 ///
@@ -41,6 +41,16 @@ pub async fn ask_position(
     own: NodeId,
     other: NodeId,
 ) -> Result<Position, Status> {
+    let last = ask(channel, own, other).await?.last_log_id.unwrap_or_default();
+    Ok(Position { term: last.term, index: last.index })
+}
+
+/// Returns the vote and the last entry of another voter, and changes neither.
+pub(crate) async fn ask(
+    channel: Channel,
+    own: NodeId,
+    other: NodeId,
+) -> Result<RequestVoteResponse, Status> {
     // The voter refuses term 0, and a refusal names the last entry that the voter has.
     let request = RequestVoteRequest {
         vote: Some(Vote { term: 0, node_id: own.0, committed: false }),
@@ -49,10 +59,22 @@ pub async fn ask_position(
         leadership_transfer: false,
         target: other.0,
         address: String::new(),
+        handed_over_by: None,
     };
-    let answer = RaftServiceClient::new(channel).request_vote(request).await?.into_inner();
-    let last = answer.last_log_id.unwrap_or_default();
-    Ok(Position { term: last.term, index: last.index })
+    Ok(RaftServiceClient::new(channel).request_vote(request).await?.into_inner())
+}
+
+/// Returns the other members with their addresses.
+pub(crate) fn others(
+    raft: &Raft<TypeConfig, StateMachine>,
+    find: &Find,
+    own: u64,
+) -> Vec<(u64, String)> {
+    let members = raft.metrics().borrow_watched().membership_config.clone();
+    let others = members.nodes().filter(|(node, _)| **node != own);
+    others
+        .map(|(node, known)| (*node, find(NodeId(*node)).unwrap_or_else(|| known.0.clone())))
+        .collect()
 }
 
 /// Returns whether the node may stand for elections, because no voter says that it was removed.
@@ -63,15 +85,7 @@ pub(crate) async fn ask_first(
     own: u64,
     removed: watch::Sender<bool>,
 ) -> bool {
-    let others: Vec<(u64, String)> = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let nodes = metrics.membership_config.nodes();
-        let others = nodes.filter(|(node, _)| **node != own);
-        others
-            .map(|(node, known)| (*node, find(NodeId(*node)).unwrap_or_else(|| known.0.clone())))
-            .collect()
-    };
+    let others: Vec<(u64, String)> = others(&raft, &find, own);
     let answers = others.iter().map(|(other, address)| async {
         // A voter that is down says nothing, and must not keep the others from electing a leader.
         let ask = async {

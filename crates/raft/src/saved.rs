@@ -114,7 +114,7 @@ impl Saved {
                 machine.apply_entry(entry)?;
             }
         }
-        let Applied { state, last, membership } = applied.write(std::mem::take);
+        let Applied { state, last, membership, .. } = applied.write(std::mem::take);
         let last = last.unwrap_or_else(first);
         let term = voted.map_or(0, |vote| vote.leader_id.term);
         Ok(Self {

@@ -99,7 +99,7 @@ fn get_append(
 
 fn put_appended(
     result: openraft::raft::AppendResult<TypeConfig>,
-    now: Timestamp,
+    inner: &Inner,
 ) -> wire::AppendEntriesResponse {
     let result = match result {
         Ok(last) => {
@@ -110,7 +110,16 @@ fn put_appended(
         }
         Err(AppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
     };
-    wire::AppendEntriesResponse { result: Some(result), time_ms: now.0 }
+    let digest = inner.digests.own.lock().clone();
+    let now: Timestamp = (inner.clocks.calendar)();
+    wire::AppendEntriesResponse { result: Some(result), time_ms: now.0, digest }
+}
+
+/// Returns the leader that has asked a candidate for `term` to take over, if any has.
+fn predecessor(message: &wire::RequestVoteRequest, term: u64, followed: Vote) -> Option<Vote> {
+    // A candidate of a release before 0.7.0 names no leader, but stands for the next term.
+    let guessed = message.leadership_transfer && followed.leader_id.term + 1 == term;
+    get_vote(message.handed_over_by).ok().or(guessed.then_some(followed))
 }
 
 type Answers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
@@ -147,9 +156,9 @@ impl RaftService for Service {
                 }
             })
         });
-        let calendar: fn() -> Timestamp = self.inner.clocks.calendar;
+        let inner: Arc<Inner> = self.inner.clone();
         let answers = self.inner.raft.stream_append(requests).map(move |answer| {
-            let answer = answer.map(|result| put_appended(result, calendar()));
+            let answer = answer.map(|result| put_appended(result, &inner));
             answer.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
         Ok(Response::new(Box::pin(answers)))
@@ -163,14 +172,10 @@ impl RaftService for Service {
         let message = request.into_inner();
         let vote = get_vote(message.vote).map_err(invalid)?;
         self.check(caller, message.target, &vote)?;
-        self.inner.directory.note(NodeId(caller), message.address);
         let mut rpc = VoteRequest::new(vote, message.last_log_id.map(get_log_id));
-        // The message does not name the leader that hands over, but a successor stands for
-        // the next term.
         let followed: Vote = pacing::vote(&self.inner.raft);
-        let is_successor: bool =
-            message.leadership_transfer && followed.leader_id.term + 1 == vote.leader_id.term;
-        rpc.leadership_transfer_from = is_successor.then_some(followed);
+        rpc.leadership_transfer_from = predecessor(&message, vote.leader_id.term, followed);
+        self.inner.directory.note(NodeId(caller), message.address);
         let answer = self.answer_vote(rpc, message.pre_vote).await;
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
         // Read this time after voting, because this node answers no older leader from then on.
@@ -234,5 +239,24 @@ impl RaftService for Service {
         let accepted = handled.map_err(|e| Status::unavailable(e.to_string()))?;
         accepted.map_err(|e| Status::failed_precondition(e.to_string()))?;
         Ok(Response::new(wire::TransferLeaderResponse {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::LeaderId;
+
+    #[test]
+    fn a_late_handover_does_not_speak_for_another_leader_of_its_term() {
+        let [earlier, followed] = [1, 2]
+            .map(|node_id| Vote { leader_id: LeaderId { term: 4, node_id }, committed: true });
+        let mut message = wire::RequestVoteRequest::default();
+        assert_eq!(predecessor(&message, 5, followed), None);
+        message.leadership_transfer = true;
+        assert_eq!(predecessor(&message, 5, followed), Some(followed), "as 0.6.0 asks");
+        assert_eq!(predecessor(&message, 6, followed), None);
+        message.handed_over_by = Some(put_vote(&earlier));
+        assert_eq!(predecessor(&message, 5, followed), Some(earlier));
     }
 }

@@ -8,9 +8,9 @@ use tokio::sync::{Notify, broadcast, watch};
 
 use crate::{
     acknowledged::Acknowledged, applied::SharedState, changes::Changes, clocks::Clocks,
-    directory::Directory, election_timer::ElectionTimer, pacing::LastRound, progress::SharedStalls,
-    silences::Silences, state_machine::StateMachine, status::StatusWatch, thread::Thread,
-    type_config::TypeConfig,
+    differences::Digests, directory::Directory, election_timer::ElectionTimer, network::Dial,
+    pacing::LastRound, progress::SharedStalls, silences::Silences, state_machine::StateMachine,
+    status::StatusWatch, thread::Thread, type_config::TypeConfig,
 };
 
 /// The shared parts. They live as long as any handle or service of the node.
@@ -31,10 +31,12 @@ pub(crate) struct Inner {
     pub(crate) gap_ended: Notify,
     pub(crate) last_round: Arc<LastRound>,
     pub(crate) clocks: Arc<Clocks>,
+    pub(crate) digests: Arc<Digests>,
     pub(crate) stalls: SharedStalls,
     pub(crate) silences: Arc<Silences>,
     pub(crate) election_timer: Arc<ElectionTimer>,
     pub(crate) directory: Arc<Directory>,
+    pub(crate) dial: Dial,
     pub(crate) applied: Arc<SharedState>,
     /// Index of the last applied entry.
     pub(crate) index: watch::Receiver<u64>,

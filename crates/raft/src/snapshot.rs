@@ -42,7 +42,7 @@ use crate::{
 };
 
 /// A RocksDB view: the database at one moment.
-type View<'a> = rocksdb::SnapshotWithThreadMode<'a, DB>;
+pub(crate) type View<'a> = rocksdb::SnapshotWithThreadMode<'a, DB>;
 
 /// Largest record accepted from a snapshot, in bytes. No command can make a record nearly as large.
 const RECORD_BYTES_MAX: u32 = 16 << 20;
@@ -333,11 +333,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 ///
 /// Nothing on the node waits for a snapshot, and building one takes as much processor time as
 /// hundreds of writes.
-fn step_back() {
+pub(crate) fn step_back() {
     let batch = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Batch);
     let least = ThreadPriority::Min;
     if let Err(error) = set_thread_priority_and_policy(thread_native_id(), least, batch) {
-        tracing::debug!(%error, "cannot lower the priority of building a snapshot");
+        tracing::debug!(%error, "cannot lower the priority of reading all records");
     }
 }
 

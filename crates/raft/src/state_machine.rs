@@ -28,6 +28,7 @@ use crate::{
     applied::{Applied, SharedState},
     changes::Changes,
     codec::{get_log_id, get_stored_membership, put_log_id, put_stored_membership},
+    digest::Digester,
     snapshot::{self, Builder},
     snapshot_file::SnapshotFile,
     store::{Store, io_error, key},
@@ -62,6 +63,7 @@ pub(crate) struct StateMachine {
     applied: Arc<SharedState>,
     changes: broadcast::Sender<Changes>,
     index: watch::Sender<u64>,
+    pub(crate) digester: Digester,
 }
 
 /// Decodes stored records on all processor cores, because a starting node waits for this.
@@ -97,8 +99,10 @@ impl StateMachine {
         let last = store.get_meta::<wire::LogId>(key::APPLIED)?.map(get_log_id);
         let membership = get_stored_membership(store.get_meta(key::MEMBERSHIP)?)?;
         let (index, _) = watch::channel(last.map_or(0, |id| id.index()));
-        let applied = Applied { state: State::restore(records), last, membership };
-        Ok(Self { store, snapshots, applied: Arc::new(SharedState::new(applied)), changes, index })
+        let applied = Applied { state: State::restore(records), last, membership, at: None };
+        let applied = Arc::new(SharedState::new(applied));
+        let digester = Digester::open(store.clone())?;
+        Ok(Self { store, snapshots, applied, changes, index, digester })
     }
 
     pub(crate) fn shared(&self) -> Arc<SharedState> {
@@ -168,6 +172,7 @@ impl StateMachine {
                 }
                 for command in commands {
                     let command = command.map_err(io::Error::other)?;
+                    applied.at = Some(command.at);
                     results.push(apply_by(rules, &mut applied.state, index, &command));
                 }
             }
@@ -228,8 +233,9 @@ impl StateMachine {
         for record in state.records() {
             batch.put_cf(self.store.state(), encode_key(&record.key()), encode_record(&record));
         }
-        let applied =
-            Applied { state, last: meta.last_log_id, membership: meta.last_membership.clone() };
+        let membership: StoredMembership = meta.last_membership.clone();
+        let applied = Applied { state, last: meta.last_log_id, membership, at: None };
+        self.digester.forget(&mut batch);
         self.put_position(&mut batch, &applied);
         self.put_members(&mut batch, &applied);
         let index: u64 = meta.last_log_id.map_or(0, |id| id.index());
@@ -266,6 +272,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // The answer does not wait for this write, because a lost write is made again from the
             // log.
             self.store.write(batch, false)?;
+            if let Some(at) = self.applied.read(|applied| applied.at) {
+                self.digester.after_entry(index, at).await;
+            }
             note_apply(began.elapsed());
         }
         Ok(())

@@ -45,6 +45,8 @@ pub(crate) mod key {
     pub(crate) const APPLIED: &[u8] = b"applied";
     /// The members as of the last applied entry.
     pub(crate) const MEMBERSHIP: &[u8] = b"membership";
+    /// The latest digest of the records.
+    pub(crate) const DIGEST: &[u8] = b"digest";
 }
 
 /// The open database.

@@ -479,3 +479,22 @@ async fn the_text_log_and_the_manifest_of_the_database_have_limits() {
         assert!(log.contains(limit), "{limit}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_nobody_can_call_ends_its_term_after_a_handover() {
+    let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
+    let leader = first(dirs[0].path()).await;
+    // The leader's service takes each caller for node 2, and so refuses all calls of node 3.
+    let successor = open(3, dirs[1].path()).await.unwrap();
+    leader.add_voter(NodeId(3), &serve(&successor, 1).await.to_string()).await.unwrap();
+    let term: u64 = leader.status().term;
+    let handing_over = async {
+        while leader.status().term == term {
+            leader.transfer_leadership(Duration::from_secs(1)).await;
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), handing_over).await.expect("a later term");
+    leader.shutdown().await;
+    successor.shutdown().await;
+}

@@ -40,7 +40,7 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     ("fleet-page", &["fleet-types", "fleet-proto", "fleet-text", "fleet-runtime", "fleet-client"]),
-    ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto"]),
+    ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto", "fleet-mutants"]),
     (
         "fleet-definition",
         &[

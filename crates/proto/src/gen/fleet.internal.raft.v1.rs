@@ -29,11 +29,14 @@ impl ::prost::Name for AppendEntriesRequest {
     }
 }
 /// Response of RaftService.AppendEntries.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendEntriesResponse {
     /// The follower's calendar time, in milliseconds since 1970; 0 before release 0.7.0.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
+    /// The follower's latest digest. Absent before release 0.7.0, and after a snapshot has arrived.
+    #[prost(message, optional, tag = "5")]
+    pub digest: ::core::option::Option<StateDigest>,
     /// Outcome of the request.
     #[prost(oneof = "append_entries_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_entries_response::Result>,
@@ -81,6 +84,32 @@ impl ::prost::Name for AppendEntriesResponse {
         "/fleet.internal.raft.v1.AppendEntriesResponse".into()
     }
 }
+/// A checksum of the records that a voter has stored. The voter also stores its latest digest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateDigest {
+    /// Release that has taken the digest. Digests of two releases say nothing about each other.
+    #[prost(string, tag = "1")]
+    pub release: ::prost::alloc::string::String,
+    /// Index of the last entry that the records contained.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// CRC-32 of all keys and records.
+    #[prost(fixed32, tag = "3")]
+    pub checksum: u32,
+    /// Time of that entry, in hours since 1970.
+    #[prost(uint64, tag = "4")]
+    pub hour: u64,
+}
+impl ::prost::Name for StateDigest {
+    const NAME: &'static str = "StateDigest";
+    const PACKAGE: &'static str = "fleet.internal.raft.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.raft.v1.StateDigest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.raft.v1.StateDigest".into()
+    }
+}
 /// Request for RaftService.RequestVote.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestVoteRequest {
@@ -102,6 +131,9 @@ pub struct RequestVoteRequest {
     /// Address of the candidate's peer listener, which may have changed.
     #[prost(string, tag = "6")]
     pub address: ::prost::alloc::string::String,
+    /// Vote of the leader that asked the candidate to take over. Absent before release 0.7.0.
+    #[prost(message, optional, tag = "7")]
+    pub handed_over_by: ::core::option::Option<super::super::storage::v1::Vote>,
 }
 impl ::prost::Name for RequestVoteRequest {
     const NAME: &'static str = "RequestVoteRequest";
