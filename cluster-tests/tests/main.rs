@@ -48,6 +48,7 @@ mod input;
 mod isolation;
 mod joining;
 mod limits;
+mod linearizability;
 mod live;
 mod long;
 mod machines;
