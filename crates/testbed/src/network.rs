@@ -15,7 +15,7 @@ use std::{
 
 use fleet_client::network::{Incoming, Network, Socket};
 use fleet_types::NodeId;
-use futures::{FutureExt, StreamExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, future::BoxFuture, task::AtomicWaker};
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex},
     sync::mpsc,
@@ -38,10 +38,21 @@ pub(crate) struct Switch(Mutex<Tables>);
 #[derive(Default)]
 struct Tables {
     listeners: BTreeMap<String, (NodeId, mpsc::Sender<End>)>,
-    blocked: BTreeSet<Way>,
+    /// The blocked ways, each as often as faults block it.
+    blocked: Vec<Way>,
     off: BTreeSet<NodeId>,
-    /// The open connections, each with the flag that cuts it.
-    open: Vec<(Way, Arc<AtomicBool>)>,
+    /// The open connections.
+    open: Vec<(Way, Arc<Wire>)>,
+}
+
+/// The fate of a connection.
+#[derive(Default)]
+struct Wire {
+    is_cut: AtomicBool,
+    /// True once the way of a cut connection has healed. Both ends then get an error, because the
+    /// bytes of the meantime are gone.
+    is_reset: AtomicBool,
+    readers: [AtomicWaker; 2],
 }
 
 impl Tables {
@@ -51,8 +62,8 @@ impl Tables {
     }
 
     fn cut_connections(&self) {
-        for (_, is_cut) in self.open.iter().filter(|(way, _)| !self.carries(way)) {
-            is_cut.store(true, Relaxed);
+        for (_, wire) in self.open.iter().filter(|(way, _)| !self.carries(way)) {
+            wire.is_cut.store(true, Relaxed);
         }
     }
 }
@@ -67,8 +78,11 @@ impl Switch {
         Arc::new(Plug { switch: self.clone(), node })
     }
 
+    /// Returns whether packets get through, and the listener has not ended.
     pub(crate) fn reaches(&self, from: NodeId, address: &str) -> bool {
-        self.tables().carries(&(from, address.into()))
+        let tables = self.tables();
+        let has_ended = tables.listeners.get(address).is_some_and(|(_, queue)| queue.is_closed());
+        tables.carries(&(from, address.into())) && !has_ended
     }
 
     pub(crate) fn is_on(&self, node: NodeId) -> bool {
@@ -78,8 +92,22 @@ impl Switch {
     /// Drops the packets of all connections from a node to an address.
     pub(crate) fn block(&self, from: NodeId, address: &str) {
         let mut tables = self.tables();
-        tables.blocked.insert((from, address.into()));
+        tables.blocked.push((from, address.into()));
         tables.cut_connections();
+    }
+
+    /// Takes one [`Switch::block`] back.
+    pub(crate) fn unblock(&self, from: NodeId, address: &str) {
+        let mut tables = self.tables();
+        let healed: Way = (from, address.into());
+        let position = tables.blocked.iter().position(|way| *way == healed);
+        tables.blocked.swap_remove(position.expect("a blocked way"));
+        for (way, wire) in &tables.open {
+            if *way == healed && tables.carries(way) && wire.is_cut.load(Relaxed) {
+                wire.is_reset.store(true, Relaxed);
+                wire.readers.iter().for_each(AtomicWaker::wake);
+            }
+        }
     }
 
     pub(crate) fn set_power(&self, node: NodeId, is_on: bool) {
@@ -105,15 +133,15 @@ impl Network for Plug {
         if !tables.carries(&way) {
             return pending().boxed();
         }
-        let is_cut = Arc::<AtomicBool>::default();
+        let wire = Arc::<Wire>::default();
         let (near, far) = duplex(WINDOW_BYTES);
-        let far = End { bytes: far, is_cut: is_cut.clone() };
+        let far = End { bytes: far, wire: wire.clone(), side: 1 };
         if tables.listeners.get(address).is_none_or(|(_, queue)| queue.try_send(far).is_err()) {
             return ready(Err(io::ErrorKind::ConnectionRefused.into())).boxed();
         }
-        tables.open.retain(|(_, flag)| Arc::strong_count(flag) > 1);
-        tables.open.push((way, is_cut.clone()));
-        ready(Ok(Box::new(End { bytes: near, is_cut }) as Box<dyn Socket>)).boxed()
+        tables.open.retain(|(_, wire)| Arc::strong_count(wire) > 1);
+        tables.open.push((way, wire.clone()));
+        ready(Ok(Box::new(End { bytes: near, wire, side: 0 }) as Box<dyn Socket>)).boxed()
     }
 
     fn listen(&self, address: SocketAddr) -> Incoming {
@@ -129,7 +157,8 @@ impl Network for Plug {
 /// One end of a connection. After a cut, it learns nothing more, not even of the other end's close.
 struct End {
     bytes: DuplexStream,
-    is_cut: Arc<AtomicBool>,
+    wire: Arc<Wire>,
+    side: usize,
 }
 
 impl AsyncRead for End {
@@ -138,7 +167,11 @@ impl AsyncRead for End {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_cut.load(Relaxed) {
+        self.wire.readers[self.side].register(context.waker());
+        if self.wire.is_reset.load(Relaxed) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        if self.wire.is_cut.load(Relaxed) {
             return Poll::Pending;
         }
         Pin::new(&mut self.bytes).poll_read(context, buffer)
@@ -151,7 +184,7 @@ impl AsyncWrite for End {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_cut.load(Relaxed) {
+        if self.wire.is_cut.load(Relaxed) {
             return Poll::Ready(Ok(bytes.len()));
         }
         Pin::new(&mut self.bytes).poll_write(context, bytes)

@@ -94,7 +94,11 @@ impl Supervisor {
         self.host.observed.report(&self.id, observation);
     }
 
-    async fn run(mut self) {
+    async fn run(mut self, adopted: Option<Process>) {
+        if let Some(process) = adopted {
+            self.starts += 1;
+            self.watch(process).await;
+        }
         // The wait fails only when the sender is gone, and the host holds the sender.
         let _ = self.host.leased.subscribe().wait_for(|is_leased| *is_leased).await;
         while !self.lease.is_cancelled() {
@@ -198,6 +202,11 @@ impl Supervisor {
         let process: Process = self.launch(order);
         self.report(State::Starting, process.pid);
         sleep(STEP).await;
+        self.watch(process).await;
+    }
+
+    /// Follows a process that has started, until it has ended.
+    async fn watch(&mut self, process: Process) {
         self.host.state().ready.insert(self.id.clone(), process.clone());
         self.serve(&process).await;
         self.host.state().ready.remove(&self.id);
@@ -234,14 +243,16 @@ impl ScriptedHost {
     /// Lets an agent follow `first` and all further orders, until the lease ends.
     pub(super) fn supervise(
         &self,
-        id: AgentId,
-        first: Arc<Assignment>,
-        lease: CancellationToken,
+        id: &AgentId,
+        first: &Arc<Assignment>,
+        lease: &CancellationToken,
+        adopted: Option<Process>,
     ) -> watch::Sender<Arc<Assignment>> {
-        let (sender, orders) = watch::channel(first);
+        let (sender, orders) = watch::channel(first.clone());
+        let lease: CancellationToken = lease.clone();
         let supervisor: Supervisor = Supervisor {
             host: self.clone(),
-            id,
+            id: id.clone(),
             orders,
             lease: lease.clone(),
             starts: 0,
@@ -252,7 +263,7 @@ impl ScriptedHost {
             tokio::select! {
                 biased;
                 () = lease.cancelled() => {}
-                () = supervisor.run() => {}
+                () = supervisor.run(adopted) => {}
             }
         });
         sender

@@ -64,6 +64,7 @@ impl World {
     pub(crate) fn switch_off(&self, node: NodeId, is_planned: bool) {
         self.switch.set_power(node, false);
         self.homes().forget_orders(node);
+        self.states.lock().expect("no holder panics").remove(&node);
         let latest = self.latest.lock().expect("no holder panics");
         latest.values().filter(|it| it.node == node).for_each(|it| it.ended.cancel());
         self.records().values_mut().for_each(|it| it.has_stopped_in_order &= is_planned);

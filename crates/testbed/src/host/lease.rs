@@ -12,6 +12,7 @@ use fleet_proto::{
     },
     v1::{InstalledRuntime, Member, PortRange, Resources},
 };
+use fleet_runtime::clock;
 use fleet_types::{Epoch, LeaseTiming, NodeId};
 use futures::{FutureExt, future::select_all};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -81,6 +82,14 @@ impl ScriptedHost {
         let registrars: Vec<_> = members
             .map(|it| RegistrationServiceClient::new(connect(it, &it.peer_address)))
             .collect();
+        let held: u64 = self.state().epoch;
+        if held > 0 {
+            tokio::select! {
+                () = self.renew(&mut voters, held) => {}
+                () = self.retain(registrars.clone(), held) => {}
+            }
+            self.end_epoch();
+        }
         for mut registrar in registrars.into_iter().cycle() {
             self.connected().await;
             self.report_disk(voters[0].1.clone()).await;
@@ -91,8 +100,22 @@ impl ScriptedHost {
             };
             let epoch: u64 = registered.into_inner().epoch;
             self.state().epoch = epoch;
+            self.state().deadline_ms =
+                clock::raw_ms() + LeaseTiming::of(self.me.profile).holder_ms();
             self.renew(&mut voters, epoch).await;
             self.end_epoch();
+        }
+    }
+
+    /// Registers under the epoch of the adopted agents. Returns only if that epoch has ended.
+    async fn retain(&self, registrars: Vec<RegistrationServiceClient<Channel>>, held_epoch: u64) {
+        for mut registrar in registrars.into_iter().cycle() {
+            let request = RegisterRequest { held_epoch, ..self.about() };
+            match timeout(PATIENCE, registrar.register(request)).await {
+                Ok(Ok(_)) => std::future::pending().await,
+                Ok(Err(status)) if reason(&status).as_deref() == Some("STALE_EPOCH") => return,
+                _ => sleep(RETRY).await,
+            }
         }
     }
 
@@ -133,7 +156,8 @@ impl ScriptedHost {
     /// Renews the lease of an epoch. Returns when the lease has lapsed, or the leader has ended it.
     async fn renew(&self, voters: &mut Voters, epoch: u64) {
         let timing: LeaseTiming = LeaseTiming::of(self.me.profile);
-        let mut deadline: Instant = Instant::now() + Duration::from_millis(timing.holder_ms());
+        let left_ms: u64 = self.state().deadline_ms.saturating_sub(clock::raw_ms());
+        let mut deadline: Instant = Instant::now() + Duration::from_millis(left_ms);
         for nonce in 1.. {
             let asking = async {
                 if nonce > 1 {
@@ -155,10 +179,13 @@ impl ScriptedHost {
             self.demands.follow(Grant { epoch: Epoch(epoch), voter, has_lists: granted.has_lists });
             self.leased.send_replace(true);
             deadline = asked + Duration::from_millis(LeaseTiming::holder_ms_of(granted.lease_ms));
+            let left: Duration = deadline.saturating_duration_since(Instant::now());
+            self.state().deadline_ms =
+                clock::raw_ms() + u64::try_from(left.as_millis()).expect("a short lease");
         }
     }
 
-    fn end_epoch(&self) {
+    pub(super) fn end_epoch(&self) {
         let state: &mut State = &mut self.state();
         std::mem::replace(&mut state.lease, CancellationToken::new()).cancel();
         self.observed.forget(&std::mem::take(&mut state.orders).into_keys().collect());

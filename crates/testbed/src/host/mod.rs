@@ -6,9 +6,10 @@
 //! `lease.rs` registers the node, `agent.rs` starts and stops agents, and `homes.rs` keeps the
 //! labels of HOMEs. `service.rs` and `attempts.rs` answer the leader, and `access.rs` the daemon.
 //! `machine.rs` gives the signs of a sick machine. `guests.rs` writes to agents, and notes what is
-//! lost.
+//! lost. `adoption.rs` lets agents outlive their daemon.
 
 mod access;
+mod adoption;
 mod agent;
 mod attempts;
 mod guests;
@@ -65,6 +66,8 @@ pub(crate) struct World {
     sickness: watch::Sender<BTreeMap<NodeId, Sickness>>,
     /// The latest process of each agent on any node.
     latest: Mutex<BTreeMap<AgentId, Process>>,
+    /// The state of each node's latest host, which only a loss of power ends.
+    states: Mutex<BTreeMap<NodeId, Arc<Mutex<State>>>>,
 }
 
 #[derive(Default)]
@@ -73,6 +76,8 @@ struct State {
     epoch: u64,
     /// Cancelled when the lease of the epoch ends.
     lease: CancellationToken,
+    /// Time at which the lease ends, by `clock::raw_ms`.
+    deadline_ms: u64,
     assignments: Assignments,
     /// The latest order for each agent of this epoch.
     orders: BTreeMap<AgentId, watch::Sender<Arc<Assignment>>>,
@@ -208,7 +213,7 @@ impl ScriptedHost {
             let orders = state
                 .orders
                 .entry(id.clone())
-                .or_insert_with(|| self.supervise(id.clone(), order.clone(), state.lease.clone()));
+                .or_insert_with(|| self.supervise(id, order, &state.lease, None));
             orders.send_if_modified(|known| {
                 // An order for an earlier generation does not concern the present agent.
                 let is_current: bool =

@@ -38,7 +38,7 @@ fn is_current(at_ms: u64) -> bool {
 }
 
 impl Stage {
-    fn are_linked(&self, one: &NodeFile, other: &NodeFile, ports: &[Port]) -> bool {
+    pub(super) fn are_linked(&self, one: &NodeFile, other: &NodeFile, ports: &[Port]) -> bool {
         let reaches =
             |from: &NodeFile, to, port| self.world.switch.reaches(from.node, address(to, port));
         ports.iter().all(|port| reaches(one, other, *port) && reaches(other, one, *port))
@@ -56,15 +56,15 @@ impl Stage {
         if all.iter().all(has_majority) { all } else { Vec::new() }
     }
 
-    fn record(&self, id: &AgentId) -> Record {
+    pub(super) fn record(&self, id: &AgentId) -> Record {
         self.world.records().get(id).cloned().unwrap_or_default()
     }
 
-    fn suits(&self, id: &AgentId, node: NodeId) -> bool {
+    pub(super) fn suits(&self, id: &AgentId, node: NodeId) -> bool {
         self.world.scripts.with(id, |script| !script.defects.contains_key(&node))
     }
 
-    fn serves(&self, id: &AgentId) -> bool {
+    pub(super) fn serves(&self, id: &AgentId) -> bool {
         self.world.node_of(id).is_some_and(|node| self.suits(id, node))
             && is_current(self.record(id).answered_ms)
     }
@@ -118,6 +118,13 @@ impl Stage {
         nodes.iter().any(|it| it.node == home.node) && nodes.iter().any(could_keep)
     }
 
+    /// Returns whether an agent has a current copy, and its answers wait for that copy.
+    pub(super) fn is_copied(&self, id: &AgentId) -> bool {
+        let record = self.record(id);
+        let newest = record.arrivals.last().and_then(|last| self.newest_copy(id, last.generation));
+        newest.is_some_and(|it| is_current(it.1)) && !is_current(record.uncopied_ms)
+    }
+
     /// Describes what an agent lacks, although it could have that under each of the best leaders.
     fn shortfall(&self, id: &AgentId, majorities: &[Nodes<'_>]) -> Option<String> {
         majorities.first()?;
@@ -125,13 +132,11 @@ impl Stage {
             let could = majorities.iter().all(|nodes| self.could_serve(id, nodes));
             return could.then(|| format!("{id} does not serve, although it could"));
         }
-        let record = self.record(id);
-        let last = record.arrivals.last()?;
-        let is_copied = self.newest_copy(id, last.generation).is_some_and(|it| is_current(it.1))
-            && !is_current(record.uncopied_ms);
+        let last = self.record(id).arrivals.pop()?;
         let could =
             majorities.iter().all(|nodes| self.could_be_copied(self.node(last.node), nodes));
-        (could && !is_copied).then(|| format!("{id} has no current copy, although it could"))
+        (could && !self.is_copied(id))
+            .then(|| format!("{id} has no current copy, although it could"))
     }
 
     /// Checks that a planned action has lost nothing, and that `status` names all other harm.
@@ -209,5 +214,6 @@ pub(super) async fn watch(stage: &Stage) -> Result<(), String> {
         None => return Err("a majority is connected, and status fails".into()),
     }
     agents.iter().try_for_each(|id| stage.check_harm(id, status.as_ref()))?;
-    calm
+    calm?;
+    stage.check_alarms().await
 }

@@ -82,7 +82,7 @@ async fn boot(stage: Arc<Stage>, me: NodeFile, data: DataDir, listener: Client) 
         stage.notes().off_ms.get(&node).map_or(0, |at_ms| clock::raw_ms().saturating_sub(*at_ms));
     note_downtime(&data, Duration::from_millis(off_ms));
     let identity = data.identity(&me.cluster).expect("the node's keys");
-    let host = ScriptedHost::new(me, listener, stage.world.clone(), data.path());
+    let host = ScriptedHost::new(me, listener, stage.world.clone(), data.path()).adopting();
     let daemon =
         Box::pin(Embedded::start(settings(&data), host.services())).await.expect("a daemon");
     tokio::spawn(host.clone().hold_lease(identity));
@@ -163,7 +163,10 @@ impl Founding {
                 machines.remove(&node);
             }
             for (me, ports) in self.nodes.iter().zip(&self.ports) {
-                if !machines.contains_key(&me.node) && switch.is_on(me.node) {
+                if !machines.contains_key(&me.node)
+                    && switch.is_on(me.node)
+                    && !stage.notes().daemonless.contains(&me.node)
+                {
                     let machine = clock.add(switch.plug(me.node));
                     let data = DataDir::new(&folder.path().join(me.name.as_str()));
                     machine.spawn(boot(

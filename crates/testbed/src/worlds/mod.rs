@@ -3,11 +3,13 @@
 //! A seed chooses a cluster, its faults and the work of its operator (`plot.rs`). The real daemons
 //! run with scripted hosts on a network in memory (`machines.rs`), and `stage.rs` plays the events.
 //! Then the faults stay, and `judge.rs` looks only at what became of the agents.
+//! `alarms.rs` demands a ground for each problem in `status`.
 //!
 //! A seed fixes the plot. It does not fix the elections, so a failure may need several runs.
 //!
 //! `scene.rs` plays a plot that a test has written.
 
+mod alarms;
 mod judge;
 mod machines;
 mod plot;

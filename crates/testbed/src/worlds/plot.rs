@@ -15,6 +15,10 @@ pub(super) const LATE_AGENT: &str = "c/z";
 /// Number of the nodes that vote. They come first.
 pub(super) const VOTERS: usize = 3;
 
+/// First seed with faults that heal, and with restarts of daemons. Lower seeds keep their plots,
+/// because some of them repeat faults that were found.
+const HEALING_FROM: u64 = 200;
+
 /// Returns all agents whose names begin with `prefix`.
 pub(super) fn agents_with(prefix: &str) -> impl Iterator<Item = AgentId> {
     let all = AGENTS.into_iter().chain([LATE_AGENT]);
@@ -38,6 +42,18 @@ pub(super) enum Event {
         to: usize,
         ports: &'static [Port],
         both_ways: bool,
+        heals_after_s: Option<u64>,
+    },
+    /// No other node gets through to these ports. The node's own calls get out.
+    PortsClose {
+        node: usize,
+        ports: &'static [Port],
+        heals_after_s: Option<u64>,
+    },
+    /// The daemon dies. Its agents live on until their lease ends.
+    DaemonRestarts {
+        node: usize,
+        down_s: u64,
     },
     /// The agents whose names have the prefix no longer serve on a node.
     AgentsFail {
@@ -75,6 +91,8 @@ pub(super) struct Plot {
     pub(super) nodes: usize,
     /// True if the last voter gets neither agents nor copies.
     pub(super) has_witness: bool,
+    /// True if a full hour passes among the events, so that the voters compare their states.
+    pub(super) passes_hour: bool,
     /// The events, each after a pause in seconds.
     pub(super) events: Vec<(u64, Event)>,
 }
@@ -94,6 +112,7 @@ fn event(random: &mut ChaCha8Rng, nodes: usize) -> Event {
                 &[PORTS, PORTS, PORTS, &[Port::Api], &[Port::Peer], &[Port::Lease]],
             ),
             both_ways: random.random_bool(0.6),
+            heals_after_s: None,
         },
         5..8 => Event::AgentsFail {
             prefix: pick(random, &["", "a", "b", "b/x", "c/y"]),
@@ -119,6 +138,23 @@ fn event(random: &mut ChaCha8Rng, nodes: usize) -> Event {
     }
 }
 
+/// Replaces some events by restarts of daemons and closed ports, and lets some links heal.
+fn vary(random: &mut ChaCha8Rng, nodes: usize, event: &mut Event) {
+    let node = random.random_range(1..=nodes);
+    let lasts = pick(random, &[None, None, Some(2), Some(8), Some(20), Some(50), Some(130)]);
+    match (event, random.random_range(0..10)) {
+        (Event::LinkBreaks { heals_after_s, .. }, _) => *heals_after_s = lasts,
+        (event, 0..3) => {
+            *event = Event::DaemonRestarts { node, down_s: pick(random, &[0, 1, 1, 3, 6, 25]) };
+        }
+        (event, 3..5) => {
+            let ports = pick(random, &[PORTS, PORTS, &[Port::Api], &[Port::Peer], &[Port::Lease]]);
+            *event = Event::PortsClose { node, ports, heals_after_s: lasts };
+        }
+        _ => {}
+    }
+}
+
 impl Plot {
     pub(super) fn from_seed(seed: u64) -> Self {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
@@ -127,6 +163,10 @@ impl Plot {
         let count = random.random_range(2..=5);
         let events =
             (0..count).map(|_| (pick(random, &[0, 2, 8, 15, 25, 35]), event(random, nodes)));
-        Self { nodes, has_witness, events: events.collect() }
+        let mut events: Vec<(u64, Event)> = events.collect();
+        if seed >= HEALING_FROM {
+            events.iter_mut().for_each(|(_, event)| vary(random, nodes, event));
+        }
+        Self { nodes, has_witness, passes_hour: seed >= HEALING_FROM, events }
     }
 }

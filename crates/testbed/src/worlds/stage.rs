@@ -25,6 +25,9 @@ use crate::{agent_name, agent_request, host::World, script::Defect};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// A world begins one minute after a full hour. This step makes that 30 s before the next one.
+const BEFORE_HOUR: Duration = Duration::from_secs(58 * 60 + 30);
+
 /// Most moves of one agent in a story.
 const TOLD_MOVES_MAX: usize = 10;
 
@@ -36,6 +39,10 @@ pub(super) struct Notes {
     pub(super) drained: BTreeSet<NodeId>,
     /// Machines that are to shut down.
     pub(super) closing: BTreeSet<NodeId>,
+    /// Machines that have power, and no daemon.
+    pub(super) daemonless: BTreeSet<NodeId>,
+    /// The events that have begun.
+    pub(super) events: Vec<Event>,
     /// Machines whose tasks are to end.
     pub(super) switched_off: Vec<NodeId>,
     /// Time at which each machine was last switched off.
@@ -186,17 +193,59 @@ impl Stage {
         }
     }
 
+    /// Blocks the ways from one node to some ports of another, for good or for a while.
+    async fn block(&self, links: &[(usize, usize)], ports: &[Port], heals_after_s: Option<u64>) {
+        let ways = || {
+            links.iter().flat_map(|(from, to)| {
+                let way = |port: &Port| {
+                    (self.nodes[*from - 1].node, address(&self.nodes[*to - 1], *port))
+                };
+                ports.iter().map(way)
+            })
+        };
+        ways().for_each(|(from, to)| self.world.switch.block(from, to));
+        let Some(seconds) = heals_after_s else { return };
+        sleep(Duration::from_secs(seconds)).await;
+        self.tell(format!("{ports:?} of {links:?} heal"));
+        ways().for_each(|(from, to)| self.world.switch.unblock(from, to));
+    }
+
+    pub(super) async fn restart_daemon(&self, node: NodeId, down: Duration) {
+        tokio::spawn(self.world.lose_daemon(node));
+        {
+            let mut notes = self.notes();
+            notes.daemonless.insert(node);
+            notes.switched_off.push(node);
+            notes.off_ms.insert(node, clock::raw_ms());
+        }
+        sleep(down).await;
+        self.notes().daemonless.remove(&node);
+    }
+
+    /// Returns whether a machine has a daemon that is not about to end.
+    fn has_daemon(&self, node: NodeId) -> bool {
+        let notes = self.notes();
+        !notes.daemonless.contains(&node) && !notes.closing.contains(&node)
+    }
+
     async fn act(self: Arc<Self>, event: Event) {
         let id = |number: usize| self.nodes[number - 1].node;
         let switch = &self.world.switch;
         self.tell(format!("{event:?}"));
+        self.notes().events.push(event);
         match event {
-            Event::LinkBreaks { from, to, ports, both_ways } => {
-                for port in ports {
-                    switch.block(id(from), address(&self.nodes[to - 1], *port));
-                    if both_ways {
-                        switch.block(id(to), address(&self.nodes[from - 1], *port));
-                    }
+            Event::LinkBreaks { from, to, ports, both_ways, heals_after_s } => {
+                let links = [(from, to), (to, from)];
+                self.block(&links[..=usize::from(both_ways)], ports, heals_after_s).await;
+            }
+            Event::PortsClose { node, ports, heals_after_s } => {
+                let others = (1..=self.nodes.len()).filter(|other| *other != node);
+                let links: Vec<(usize, usize)> = others.map(|other| (other, node)).collect();
+                self.block(&links, ports, heals_after_s).await;
+            }
+            Event::DaemonRestarts { node, down_s } => {
+                if switch.is_on(id(node)) && self.has_daemon(id(node)) {
+                    self.restart_daemon(id(node), Duration::from_secs(down_s)).await;
                 }
             }
             Event::AgentsFail { prefix, node, defect } => {
@@ -237,6 +286,10 @@ impl Stage {
 
     /// Creates the agents, and returns when the last event has ended.
     pub(super) async fn play(self: &Arc<Self>, plot: Plot) {
+        if plot.passes_hour {
+            let ahead = self.nodes.iter().map(|it| (it.node, BEFORE_HOUR));
+            self.notes().calendars_ahead.extend(ahead);
+        }
         sleep(SECOND * 5).await;
         if plot.has_witness {
             self.clone().act(Event::Drain { node: VOTERS }).await;
