@@ -5,7 +5,8 @@ use std::{cmp::Ordering, sync::Arc};
 use fleet_client::Identity;
 use fleet_core::{
     NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
-    SetNodeAddress, check_register, older_versions, rules::RULES_OF_GRANTS, rules::RULES_OF_IDLING,
+    SetNodeAddress, check_register, commands::RecordNews, model::NodeNews, older_versions,
+    rules::RULES_OF_GRANTS, rules::RULES_OF_IDLING,
 };
 use fleet_proto::{
     convert::api::{parse_installed, parse_labels},
@@ -13,7 +14,8 @@ use fleet_proto::{
     host::{
         ExchangeKeysRequest, ExchangeKeysResponse, MeetRequest, MeetResponse, RegisterRequest,
         RegisterResponse, RenewCertificateRequest, RenewCertificateResponse, TakeOfficeRequest,
-        TakeOfficeResponse, registration_service_server::RegistrationService,
+        TakeOfficeResponse, TellNewsRequest, TellNewsResponse,
+        registration_service_server::RegistrationService, tell_news_request::News,
     },
     v1::Member,
 };
@@ -277,6 +279,7 @@ impl RegistrationService for Service {
         let VoterContext { raft, .. } = self.voter.as_ref().ok_or_else(|| self.not_leader())?;
         // Catch up first. A node that is missing after that does not exist.
         raft.linearize().await.map_err(|_| self.not_leader())?;
+        self.leases.machines.note_call(node, address);
         let registered = async {
             self.check_not_revoked(raft, node)?;
             // A node that keeps its epoch may have agents running, so these checks must not stop
@@ -304,6 +307,30 @@ impl RegistrationService for Service {
             _ => {}
         }
         Ok(Response::new(RegisterResponse { epoch: registered?.0 }))
+    }
+
+    async fn tell_news(
+        &self,
+        request: Request<TellNewsRequest>,
+    ) -> Result<Response<TellNewsResponse>, Status> {
+        let node = NodeId(request.get_ref().node_id);
+        caller(&request, node)?;
+        let TellNewsRequest { request_id, news, .. } = request.into_inner();
+        let news = match news.ok_or_else(|| Status::invalid_argument("news: missing"))? {
+            News::DaemonStarted(_) => NodeNews::DaemonStarted,
+            News::ClockStepMs(by_ms) => NodeNews::ClockStepped { by_ms },
+        };
+        let invalid = |e| invalid_field("INVALID_REQUEST_ID", "request_id", &request_id, e);
+        let id = request_id.parse().map_err(invalid)?;
+        let key = fleet_core::Request { id, fingerprint: node.0 };
+        let leads = self.voter.as_ref().is_some_and(|it| it.raft.status().is_leader);
+        let proposer = self.proposer.as_ref().filter(|_| leads).ok_or_else(|| self.not_leader())?;
+        let record = Operation::RecordNews(RecordNews { node, news });
+        // Voters of an earlier release cannot read the event, and a late event would mislead.
+        if proposer.allows(&record) {
+            proposer.commit(Some(key), SMALL, Box::new(move |_| Ok(record))).await?;
+        }
+        Ok(Response::new(TellNewsResponse {}))
     }
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {

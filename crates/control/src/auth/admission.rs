@@ -197,6 +197,7 @@ mod tests {
             "GetReadiness",
             "RenewCertificate",
             "Register",
+            "TellNews",
             "TakeOffice",
             "FindAgent",
             "ShutDown",

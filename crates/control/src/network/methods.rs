@@ -259,6 +259,7 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.ModelEntryService/TryModel", Voters, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/RenewCertificate", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Register", Nodes, CalledNode),
+    row("/fleet.internal.host.v1.RegistrationService/TellNews", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/TakeOffice", Nodes, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/ExchangeKeys", Voters, CalledNode),
     row("/fleet.internal.host.v1.RegistrationService/Meet", VotersEvenIfRemoved, CalledNode),

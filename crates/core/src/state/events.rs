@@ -40,11 +40,16 @@ impl State {
         &self.tables.events
     }
 
-    /// Returns the outages that were recorded at `since` or later, the newest first.
-    pub fn outages_since(&self, since: Timestamp) -> impl Iterator<Item = Outage> + '_ {
+    /// Returns the events of nodes and of the whole cluster, the newest first.
+    pub fn node_events(&self) -> impl Iterator<Item = &Event> {
         let group = self.events_by_kind.get(&EventGroup::Node);
         let serials = group.into_iter().flat_map(|it| &it.serials).rev();
-        let events = serials.filter_map(|serial| self.tables.events.get(serial));
+        serials.filter_map(|serial| self.tables.events.get(serial).map(Box::as_ref))
+    }
+
+    /// Returns the outages that were recorded at `since` or later, the newest first.
+    pub fn outages_since(&self, since: Timestamp) -> impl Iterator<Item = Outage> + '_ {
+        let events = self.node_events();
         events.take_while(move |event| event.at >= since).filter_map(|event| match event.what {
             EventKind::Outage { length_ms, agents } => {
                 Some(Outage { at: event.at, length_ms, agents })

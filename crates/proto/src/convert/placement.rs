@@ -431,14 +431,33 @@ fn about_change(event: &fleet_core::Event) -> (&'static str, String) {
     }
 }
 
-/// Describes a time without a majority in words.
-fn without_majority(length_ms: u64) -> String {
-    let length: String = match length_ms / 1_000 {
+fn length_in_words(length_ms: u64) -> String {
+    match length_ms / 1_000 {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
         seconds => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
-    };
-    format!("the cluster had no majority for at least {length}")
+    }
+}
+
+/// Describes a time without a majority in words.
+fn without_majority(length_ms: u64) -> String {
+    format!("the cluster had no majority for at least {}", length_in_words(length_ms))
+}
+
+/// Returns the stable code of an event about a machine or a daemon, and its description in words.
+fn about_machine(news: fleet_core::model::NodeNews) -> (&'static str, String) {
+    use fleet_core::model::NodeNews;
+    match news {
+        NodeNews::Elected { term } => ("LEADER_ELECTED", format!("leads in term {term}")),
+        NodeNews::DaemonStarted => ("DAEMON_STARTED", "its daemon has started".into()),
+        NodeNews::Rebooted => ("NODE_REBOOTED", "its machine has booted again".into()),
+        NodeNews::ClockStepped { by_ms } => {
+            let direction = if by_ms > 0 { "ahead" } else { "back" };
+            // Half a second more rounds the measurement.
+            let length = length_in_words(by_ms.unsigned_abs().saturating_add(500));
+            ("CLOCK_STEPPED", format!("its clock has jumped {direction} by {length}"))
+        }
+    }
 }
 
 /// Describes a time without a majority, and how many agents it has ended.
@@ -482,6 +501,7 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         EventKind::NodeRegistered { epoch } => {
             ("NODE_REGISTERED", format!("registered under epoch {epoch}"))
         }
+        EventKind::NodeNews(news) => about_machine(*news),
         EventKind::NodeFenced { evidence: proof, agents } => {
             ("NODE_FENCED", format!("fenced; {agents} agents left it: {}", evidence(proof)))
         }

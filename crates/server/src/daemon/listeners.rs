@@ -201,6 +201,9 @@ impl Daemon {
                 self.spawn(&Handle::current(), bind("lease", address).await?, false, gate, lease)
             }
         }
+        let members = services.host.members();
+        let news = crate::membership::news::run(self.identity.clone(), self.me.node, members);
+        fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(news));
         Ok((backend, entry, inbox::Client::start(queues, routes, services.host.members())))
     }
 

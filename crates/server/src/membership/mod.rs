@@ -4,6 +4,7 @@
 //! is the leader's side. `role_change.rs` makes a worker a voter, or a voter a worker.
 
 pub(crate) mod certificate;
+pub(crate) mod news;
 pub(crate) mod node_session;
 pub(crate) mod reported;
 pub(crate) mod role_change;

@@ -6,11 +6,13 @@
 //! - `links.rs` looks for blocked ports and wrong clocks.
 //! - `own_clock.rs` takes the lead from a voter with a wrong clock.
 //! - `outages.rs` records times without a majority.
+//! - `elections.rs` records who leads.
 //! - `voters.rs` keeps the number of voters.
 //! - `raft_members.rs` keeps the members of Raft in step with the nodes.
 //! - `meeting.rs` finds the nodes after a recovery.
 //! - `keys.rs` replaces the key that encrypts secrets.
 
+pub(super) mod elections;
 pub(super) mod fencing;
 pub(super) mod healing;
 pub mod keys;

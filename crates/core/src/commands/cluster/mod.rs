@@ -9,6 +9,7 @@ pub(crate) mod fence_node;
 pub(crate) mod hold_node;
 pub(crate) mod init_cluster;
 pub(crate) mod notifiers;
+pub(crate) mod record_news;
 pub(crate) mod record_outage;
 pub(crate) mod register_node;
 pub(crate) mod remove_node;

@@ -14,10 +14,10 @@ use fleet_types::{AgentClass, AgentId, Epoch, NodeId};
 
 use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents},
-    model::{Agent, Cause, CopyList, EventKind, HomeMode, NodeReport, NodeStatus},
+    model::{Agent, Cause, CopyList, EventKind, HomeMode, NodeNews, NodeReport, NodeStatus},
     rejection::Rejection,
     rules::{
-        RULES_OF_ALLOWED_HOSTS, RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_VERSIONS,
+        RULES_OF_ALLOWED_HOSTS, RULES_OF_GRANTS, RULES_OF_IDLING, RULES_OF_NEWS, RULES_OF_VERSIONS,
         RULES_OF_WEBHOOKS, needed_if,
     },
     state::{State, recovery::Certainty},
@@ -115,7 +115,7 @@ impl Apply for RegisterNode {
         node.epoch = kept.unwrap_or(node.epoch.next());
         node.status = NodeStatus::Active;
         node.is_shut_down = false;
-        node.report = Some(self.report.clone());
+        let earlier = node.report.replace(self.report.clone());
         node.revision = revision;
         let epoch = node.epoch;
         let keeps_lists = node.keeps_lists();
@@ -123,6 +123,9 @@ impl Apply for RegisterNode {
         revise_lists(state, self.node, keeps_lists);
         state.account_for(self.node, Certainty::Ended, revision);
         let now = context.now();
+        if context.rules >= RULES_OF_NEWS && earlier.is_some_and(|it| it.boot != self.report.boot) {
+            state.record_event(now, Some(self.node), None, EventKind::NodeNews(NodeNews::Rebooted));
+        }
         state.record_event(now, Some(self.node), None, EventKind::NodeRegistered { epoch });
         if !self.report.unfit.is_empty() {
             let agents = state.placed_on(self.node).filter_map(|id| state.agent(id));

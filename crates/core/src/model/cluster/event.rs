@@ -37,6 +37,25 @@ pub struct Outage {
     pub agents: u64,
 }
 
+/// An event of a node's machine or daemon, which changes no other record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeNews {
+    /// The node has become the leader.
+    Elected {
+        /// The term of Raft.
+        term: u64,
+    },
+    /// The daemon has started.
+    DaemonStarted,
+    /// The machine has booted since the node's previous registration.
+    Rebooted,
+    /// The calendar has jumped.
+    ClockStepped {
+        /// Length of the jump in milliseconds; negative for a jump back.
+        by_ms: i64,
+    },
+}
+
 /// Reason why an agent must leave its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -168,6 +187,8 @@ pub enum EventKind {
         /// Its new epoch.
         epoch: Epoch,
     },
+    /// Something has happened to the node's machine or daemon.
+    NodeNews(NodeNews),
     /// The node was fenced: its epoch ended, or its longer-lived agents had to end too.
     NodeFenced {
         /// Proof that the agents have stopped.
@@ -290,6 +311,7 @@ impl EventKind {
             | Self::PortsQuarantined { .. } => EventGroup::Agent,
             Self::NodeAdmitted { .. }
             | Self::NodeRegistered { .. }
+            | Self::NodeNews(_)
             | Self::NodeFenced { .. }
             | Self::NodeScheduling { .. }
             | Self::NodeRemoved { .. }

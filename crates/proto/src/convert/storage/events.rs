@@ -1,6 +1,10 @@
 //! Conversions of events to and from their stored form.
 
-use fleet_core::{Event, EventKind, commands::RecordOutage};
+use fleet_core::{
+    Event, EventKind,
+    commands::{RecordNews, RecordOutage},
+    model::NodeNews,
+};
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
 
 use super::{records::*, *};
@@ -14,6 +18,35 @@ pub(super) fn put_outage(outage: &RecordOutage) -> wire::RecordOutage {
 pub(super) fn get_outage(outage: wire::RecordOutage) -> RecordOutage {
     let wire::RecordOutage { ended_ms, length_ms, lease_ms } = outage;
     RecordOutage { ended: Timestamp(ended_ms), length_ms, lease_ms }
+}
+
+fn put_news(news: NodeNews) -> wire::NodeNews {
+    use wire::node_news::What as Wire;
+    let what = match news {
+        NodeNews::Elected { term } => Wire::Elected(term),
+        NodeNews::DaemonStarted => Wire::DaemonStarted(true),
+        NodeNews::Rebooted => Wire::Rebooted(true),
+        NodeNews::ClockStepped { by_ms } => Wire::ClockStepped(by_ms),
+    };
+    wire::NodeNews { what: Some(what) }
+}
+
+fn get_news(news: wire::NodeNews) -> Result<NodeNews> {
+    use wire::node_news::What as Wire;
+    Ok(match need("news", news.what)? {
+        Wire::Elected(term) => NodeNews::Elected { term },
+        Wire::DaemonStarted(_) => NodeNews::DaemonStarted,
+        Wire::Rebooted(_) => NodeNews::Rebooted,
+        Wire::ClockStepped(by_ms) => NodeNews::ClockStepped { by_ms },
+    })
+}
+
+pub(super) fn put_record_news(record: &RecordNews) -> wire::RecordNews {
+    wire::RecordNews { node: record.node.0, news: Some(put_news(record.news)) }
+}
+
+pub(super) fn get_record_news(record: wire::RecordNews) -> Result<RecordNews> {
+    Ok(RecordNews { node: NodeId(record.node), news: get_news(need("news", record.news)?)? })
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
@@ -46,6 +79,7 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         }
         EventKind::NodeAdmitted { role } => Wire::NodeAdmitted(put_role(*role)),
         EventKind::NodeRegistered { epoch } => Wire::NodeRegistered(epoch.0),
+        EventKind::NodeNews(news) => Wire::NodeNews(put_news(*news)),
         EventKind::NodeFenced { evidence, agents } => Wire::NodeFenced(wire::NodeFenced {
             evidence: Some(put_evidence(evidence)),
             agents: *agents,
@@ -137,6 +171,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         Wire::ChangeHeld(w) => EventKind::ChangeHeld { number: w.number, why: w.why },
         Wire::NodeAdmitted(role) => EventKind::NodeAdmitted { role: get_role(role)? },
         Wire::NodeRegistered(epoch) => EventKind::NodeRegistered { epoch: Epoch(epoch) },
+        Wire::NodeNews(news) => EventKind::NodeNews(get_news(news)?),
         Wire::NodeFenced(w) => {
             EventKind::NodeFenced { evidence: get_evidence(w.evidence)?, agents: w.agents }
         }
