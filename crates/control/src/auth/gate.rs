@@ -145,7 +145,7 @@ fn has_route(state: &State, node: NodeId, start: &ConnectionStart) -> bool {
 /// Sends a call to another node, and returns its answer.
 async fn forward(
     forwarder: Arc<Forwarder>,
-    Destination { channel, turn }: Destination,
+    Destination { channel, address, turn }: Destination,
     mut request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
     let limit = deadline::of(request.headers());
@@ -159,7 +159,7 @@ async fn forward(
         if let Some(limit) = limit.filter(|_| deadline::is_cause(&error)) {
             return deadline::passed(limit).into_http();
         }
-        outcome::of_forwarded(&error).into_http()
+        outcome::of_forwarded(&error, &address).into_http()
     });
     let code = Status::from_header_map(answer.headers()).map(|status| status.code());
     // A member that is unavailable, or does not know the outcome, may no longer lead. The next call

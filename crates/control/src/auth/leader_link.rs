@@ -149,7 +149,7 @@ impl LeaderLink {
 
     /// Commits an entry if this node leads, and otherwise passes the entry on.
     async fn pass_on(&self, request: RecordAccessRequest) -> Result<(), Status> {
-        let Some(Destination { channel, turn }) = self.forwarder.next(Answerer::Leader)? else {
+        let Some(Destination { channel, turn, .. }) = self.forwarder.next(Answerer::Leader)? else {
             return self.commit(request).await;
         };
         if request.is_from_voter {

@@ -34,6 +34,7 @@ fn needs_voter(members: &[Member]) -> Status {
 /// The destination of a forwarded call.
 pub(crate) struct Destination {
     pub(crate) channel: Channel,
+    pub(crate) address: String,
     /// The turn to report to [`ForwardedCall`].
     pub(crate) turn: usize,
 }
@@ -120,8 +121,8 @@ impl Forwarder {
             }
         };
         let is_separate = answerer == Answerer::LeaderOnOwnConnection;
-        let channel = self.link((node, is_separate), address)?;
-        Ok(Some(Destination { channel, turn }))
+        let channel = self.link((node, is_separate), address.clone())?;
+        Ok(Some(Destination { channel, address, turn }))
     }
 
     /// Returns a new connection from a worker to a voter, which closes when the guard is dropped.
@@ -131,7 +132,7 @@ impl Forwarder {
         let member = members.get(turn % members.len().max(1)).ok_or_else(|| not_leader(None))?;
         let (channel, closes) =
             connect_for_one_call(&self.identity, NodeId(member.node_id), &member.api_address)?;
-        Ok((Destination { channel, turn }, closes))
+        Ok((Destination { channel, address: member.api_address.clone(), turn }, closes))
     }
 
     fn link(&self, to: (NodeId, bool), address: String) -> Result<Channel, Status> {

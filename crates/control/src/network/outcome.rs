@@ -31,11 +31,11 @@ pub(crate) async fn of_served<E>(
     HAS_COMMITTED.scope(Cell::new(false), marked).await
 }
 
-/// Returns the status for a call that this node forwarded without getting an answer.
-pub(crate) fn of_forwarded(error: &(dyn Error + 'static)) -> Status {
+/// Returns the status for a call that this node forwarded to `address` without getting an answer.
+pub(crate) fn of_forwarded(error: &(dyn Error + 'static), address: &str) -> Status {
     let mut causes = successors(Some(error), |cause| (*cause).source());
     if causes.any(|cause| cause.is::<tonic::ConnectError>()) {
-        let message = format!("this node cannot reach the leader: {error}");
+        let message = format!("this node cannot reach the leader through {address}: {error}");
         return status(Code::Unavailable, "NO_LEADER", message, &[]);
     }
     leader_lost("NO_LEADER", format!("this node lost the leader during the call: {error}"))
@@ -63,7 +63,8 @@ mod tests {
             assert_eq!(is_outcome_unknown(&refusal), commits);
         }
         let broken = || io::Error::from(io::ErrorKind::ConnectionReset);
-        assert!(is_outcome_unknown(&of_forwarded(&broken())));
-        assert!(!is_outcome_unknown(&of_forwarded(&tonic::ConnectError(broken().into()))));
+        assert!(is_outcome_unknown(&of_forwarded(&broken(), "n1:7400")));
+        let unsent = of_forwarded(&tonic::ConnectError(broken().into()), "n1:7400");
+        assert!(!is_outcome_unknown(&unsent) && unsent.message().contains("n1:7400"));
     }
 }

@@ -5,13 +5,13 @@ use std::{
     net::{SocketAddr, TcpListener},
 };
 
-use fleet_client::{JoinError, Token, check_join};
+use fleet_client::{Identity, JoinError, OTHER_NODE, Token, check_join};
 use fleet_control::{
     data_dir::{DataDir, DataDirError, NodeFile},
     network::{
         echo,
         ports::{self, Blocked, CLOCK_TOLERANCE_MS, Reaction, address_at, in_words, try_ports},
-        reachability::{is_own, resolve},
+        reachability::{self, is_own, resolve},
     },
 };
 use fleet_core::NodeAddress;
@@ -21,7 +21,7 @@ use fleet_proto::{
     v1::{CheckJoinResponse, Member},
 };
 use fleet_runtime::clock;
-use fleet_types::{HostPort, NodeId, Timestamp};
+use fleet_types::{Host, HostPort, NodeId, Timestamp};
 use futures::future::{FutureExt, join_all, select_ok};
 
 use super::{Finding, Verdict, machine::SET_CLOCK, or_ok};
@@ -208,12 +208,35 @@ pub async fn examine_voters(
         };
         let echoing = echo::examine(identity, NodeId(member.node_id), &at.peer);
         let (outwards, reaction, echoed) = tokio::join!(try_node(&at), asking, echoing);
+        let is_missed = matches!(&reaction, Reaction::Tried { blocked, .. } if !blocked.is_empty());
         if echoed == Echoed::OnlyInSmallPackets {
-            return vec![loses_packets(member)];
+            return (vec![loses_packets(member)], is_missed);
         }
-        of_voter(member, &outwards, reaction, listens.then_some(&me.address))
+        (of_voter(member, &outwards, reaction, listens.then_some(&me.address)), is_missed)
     });
-    Ok(join_all(checks).await.concat())
+    let (found, missed): (Vec<_>, Vec<bool>) = join_all(checks).await.into_iter().unzip();
+    let moved = of_own_address(identity, me, missed.contains(&true)).await;
+    Ok(moved.into_iter().chain(found.concat()).collect())
+}
+
+/// Reports that this machine no longer has the node's address. Behind NAT it never has, so another
+/// node must answer there, or a voter must have missed this node.
+async fn of_own_address(identity: &Identity, me: &NodeFile, is_missed: bool) -> Option<Finding> {
+    let known: HostPort = HostPort::parse_stored(&me.address.api).ok()?;
+    if resolve(known.host()).into_iter().any(is_own) {
+        return None;
+    }
+    let outside = Identity { own: None, ..identity.clone() };
+    let why: String = reachability::call(&outside, me.node, &me.address.peer).await.err()?;
+    let message = format!("this machine does not have the node's address {known}: {why}");
+    let new = crate::advertise::own_address(None, Some(&known)).ok();
+    let new =
+        new.map_or("ADDRESS".into(), |ip| HostPort::new(Host::Ip(ip), known.port()).to_string());
+    let action = format!(
+        "unless NAT leads that address here, run `fleet-cluster set-address {new}`, with `--peer \
+         OLD=NEW` for each other voter that has moved"
+    );
+    (is_missed || why == OTHER_NODE).then(|| Finding::blocks(CHECK, message, &action))
 }
 
 /// Describes the way to a voter and, if this node listens at `own`, the way back.
@@ -240,6 +263,11 @@ fn of_voter(
         Reaction::WrongClock => {
             let message = format!("{name} refuses certificates, because its clock is wrong");
             found.push(Finding::warning("clock", message, "run `fleet-cluster doctor` there"));
+        }
+        Reaction::Silent(why) if why == OTHER_NODE => {
+            let message = format!("{name} is no longer at {}: {why}", at.api);
+            let action = "run `fleet-cluster set-address ADDRESS` on that voter";
+            found = vec![Finding::warning(CHECK, message, action)];
         }
         // A voter that is down is no fault of this machine.
         Reaction::Silent(why) => {
