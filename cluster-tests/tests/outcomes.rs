@@ -98,6 +98,13 @@ fn no_restore_move_or_failover_takes_a_damaged_copy_unasked() {
     assert_eq!(exec(&cluster, "f/a", "cat memory other"), MEMORY);
     cluster.ok(&["agent", "move", "f/a", &format!("n{keeper}")]);
     assert_eq!(exec(&cluster, "f/a", "cat memory other"), MEMORY);
+    await_problem(&cluster, "NODE_DISK_DAMAGE");
+    cluster.end(keeper, "KILL");
+    cluster.start(keeper);
+    until(30, "the new daemon", || {
+        (cluster.cli(&["agent", "exec", "f/a", "--", "true"]).code == 0).then_some(())
+    });
+    exec(&cluster, "f/a", SYNC);
     assert!(await_problem(&cluster, "NODE_DISK_DAMAGE").contains(&format!("(n{keeper})")));
 
     exec(&cluster, "f/a", &format!("touch third; {SYNC}"));
@@ -183,19 +190,55 @@ fn voters_that_have_all_moved_find_each_other() {
 #[test]
 fn workers_that_have_swapped_their_addresses_are_named_with_the_way_out() {
     let mut cluster = Cluster::hosts(5).timers("sick_after_ms = 3000").form(5, "default");
-    for (host, new) in [(4, 5), (5, 4)] {
-        assert_eq!(cluster.end(host, "TERM"), Some(0));
+    [4, 5].into_iter().for_each(|host| assert_eq!(cluster.end(host, "TERM"), Some(0)));
+    renumber(&mut cluster, &[(4, 5), (5, 4)]);
+    cluster.point_at(&[1]);
+    until(60, "the advice", || {
+        let advice = "run `fleet-cluster set-address 10.87.0.5:7400` on n4";
+        cluster.status()?.problems.into_iter().find(|it| it.action.starts_with(advice))
+    });
+}
+
+/// Gives stopped hosts other addresses, and starts their daemons.
+fn renumber(cluster: &mut Cluster, moves: &[(u32, u32)]) {
+    for (host, new) in moves {
         let script = format!(
             "ip address del 10.87.0.{host}/24 dev eth0; ip address add 10.87.0.{new}/24 dev eth0"
         );
-        assert!(cluster.spawn_on(host, "sh", &["-ec", &script]).wait().unwrap().success());
+        assert!(cluster.spawn_on(*host, "sh", &["-ec", &script]).wait().unwrap().success());
     }
     (1..=3).for_each(|host| drop(cluster.shell(host, "ip neighbour flush all")));
-    [4, 5].into_iter().for_each(|host| cluster.start(host));
+    moves.iter().for_each(|(host, _)| cluster.start(*host));
+}
+
+#[test]
+fn a_voter_at_a_new_address_and_voters_that_have_swapped_are_named_with_the_way_out() {
+    let mut cluster = Cluster::hosts(3).timers("port_check_pause_ms = 1000").form(3, "default");
+    let doctor = |cluster: &Cluster, host| cluster.on(host, &["doctor"], "").out;
+    assert_eq!(cluster.end(3, "TERM"), Some(0));
+    renumber(&mut cluster, &[(3, 103)]);
     cluster.point_at(&[1]);
+    let moved = until(60, "the advice", || {
+        cluster.status()?.problems.into_iter().find(|it| it.reason == "NODE_MOVED")
+    });
+    let advice = "`fleet-cluster set-address 10.87.0.103:7400`";
+    assert!(moved.action.contains(advice), "{moved:?}");
+    println!("{}", cluster.cli(&["status"]).out);
+    let said = doctor(&cluster, 3);
+    assert!(said.contains(advice), "{said}");
+
+    [2, 3].into_iter().for_each(|host| assert_eq!(cluster.end(host, "TERM"), Some(0)));
+    cluster
+        .shell(3, "ip address del 10.87.0.103/24 dev eth0; ip address add 10.87.0.3/24 dev eth0");
+    renumber(&mut cluster, &[(2, 3), (3, 2)]);
+    for (host, words) in [(2, "set-address 10.87.0.3:7400"), (1, "is no longer at 10.87.0.2:7400")]
+    {
+        until(30, words, || doctor(&cluster, host).contains(words).then_some(()));
+    }
     until(60, "the advice", || {
-        let advice = "n4 has another address now: run `fleet-cluster set-address` there";
-        cluster.status()?.problems.into_iter().find(|it| it.action.contains(advice))
+        let said = cluster.cli(&["status"]);
+        println!("{}{}", said.out, said.err);
+        (said.out + &said.err).contains("set-address").then_some(())
     });
 }
 

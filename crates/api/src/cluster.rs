@@ -26,9 +26,16 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{
     Api, backup, idempotency,
-    status::{agent_counts::AgentCounts, listing, problems, sick_nodes},
+    status::{
+        absent_nodes::{self, Contact},
+        agent_counts::AgentCounts,
+        causes, clock_problems, listing, problems, sick_nodes, voter_problems,
+    },
     task,
 };
+
+/// Most waiting moves in a status.
+const WAITING_MOVES_MAX: usize = 20;
 
 /// Parses a policy. Healing stays as in `present` unless the caller names it.
 fn parse(policy: &v1::MovePolicy, present: MovePolicy) -> Result<MovePolicy, Status> {
@@ -74,10 +81,16 @@ impl Api {
         Err(status(Code::FailedPrecondition, "ENOUGH_MOVES", message, &[]))
     }
 
-    /// Returns the problem with this node's own address, if there is one.
-    fn own_address(&self, state: &State) -> Option<v1::Problem> {
-        let why = self.unreached.borrow().clone()?;
-        problems::of_own_address(state, self.raft.id(), &why)
+    /// Returns the first moves that wait, and the number of all.
+    fn waiting_moves(&self, state: &State, caller: &Caller) -> (Vec<v1::WaitingMove>, u32) {
+        let mut all = self.observed.moves.waits(state);
+        all.retain(|(agent, ..)| caller.sees(&agent.fleet));
+        let count: u32 = convert::count(all.len());
+        let first = all.into_iter().take(WAITING_MOVES_MAX).map(|(agent, cause, message)| {
+            let agent: String = fleet_proto::resource::agent(&agent);
+            v1::WaitingMove { agent, cause: placement::cause(cause).into(), message }
+        });
+        (first.collect(), count)
     }
 
     /// Returns the problems that belong to no fleet.
@@ -100,15 +113,21 @@ impl Api {
                 || not_renewing.contains(&node.id)
                 || unreachable.contains_key(&node.id)
         };
-        sick_nodes::find(state, &self.observed)
+        let contact = Contact { links: &links, leases: &self.leases };
+        let own: NodeId = self.raft.id();
+        let unreached: Option<String> = self.unreached.borrow().clone();
+        let led_ms: u64 = self.leases.term_age_ms().unwrap_or(0);
+        sick_nodes::find(state, &self.observed, contact)
             .into_iter()
-            .chain(crate::status::voter_problems::find(state, &self.raft.stalls(), is_explained))
+            .chain(voter_problems::find(state, own, &self.raft.stalls(), is_explained))
             .chain(problems::find(state, moves, &self.leases.refused(), &unreachable, &unstable))
-            .chain(self.own_address(state))
+            .chain(crate::status::differing_voters::find(state, self.raft.differences()))
+            .chain(absent_nodes::find(state, contact, own, unreached.as_deref()))
+            .chain(unreached.and_then(|why| problems::of_own_address(state, own, &why)))
             .chain(self.observed.balance.is_uneven().then(problems::of_balance))
             .chain(problems::of_loops(state, self.raft.id(), &self.driver.troubles()))
             .chain(problems::of_ports(state, &links))
-            .chain(problems::of_clocks(state, &links))
+            .chain(clock_problems::find(state, &links))
             .chain(super::status::runtime_problems::find(state, &self.observed))
             .chain(super::status::memory_problems::of_nodes(
                 state,
@@ -130,7 +149,7 @@ impl Api {
                     .map(|(name, why)| problems::of_notifier(name, why)),
             )
             .chain(problems::of_entries(state, &self.meters.problems()))
-            .chain(state.cluster().and_then(|it| problems::of_backups(it, now)))
+            .chain(clock_problems::of_missing_backup(state, &links, own, led_ms, now))
             .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
             .collect()
     }
@@ -151,7 +170,7 @@ impl Api {
             .chain(super::status::disk_problems::of_homes(&self.copies, caller))
             .chain(super::status::disk_problems::of_damaged_homes(state, &self.copies, caller))
             .chain(problems::of_copies(&lagging))
-            .chain(crate::status::route_problems::find(state, &self.meters, caller))
+            .chain(crate::status::route_problems::find(state, &self.meters, &self.links, caller))
             .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))
             .chain(self.uncopied_problems(state, caller))
             .chain(self.waiting_problems(state, caller))
@@ -182,9 +201,9 @@ impl Api {
         problems.extend(self.fleet_problems(state, &counts, caller));
         problems.iter_mut().for_each(|problem| problems::complete(state, problem));
         problems.extend(counts.problems);
-        if is_whole && state.nodes().values().any(|node| node.health.is_sick()) {
-            problems.iter_mut().for_each(|it| sick_nodes::name_cause(state, &self.copies, it));
-        }
+        problems.iter_mut().for_each(|problem| causes::date(state, problem));
+        causes::link(state, &self.copies, &self.raft.stalls(), &mut problems);
+        let (waiting_moves, waiting_move_count) = self.waiting_moves(state, caller);
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
@@ -211,6 +230,8 @@ impl Api {
             newest_tasks: task::overview::newest(state, caller),
             next_schedules: task::overview::next_schedules(state, caller),
             compatibility: Some(compatibility::show(state.compatibility())),
+            waiting_moves,
+            waiting_move_count,
         }
     }
 }

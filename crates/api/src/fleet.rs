@@ -214,7 +214,7 @@ impl FleetService for Api {
             state.fleets().get(&name).map(|fleet| GetFleetResponse {
                 fleet: Some(convert::fleet(state, fleet)),
                 bounds_used: bounds::used(state, fleet),
-                route_health: route_problems::health(state, &self.meters, fleet),
+                route_health: route_problems::health(state, &self.meters, &self.links, fleet),
             })
         };
         let found: Option<GetFleetResponse> = self.read(describe).await?;

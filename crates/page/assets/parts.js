@@ -68,7 +68,13 @@ function fold(problems) {
 
 export function seriousProblems() {
   const serious = cluster.status.problems.filter((problem) => problem.severity !== "SEVERITY_HINT");
-  return fold(serious).sort((a, b) => URGENCY.indexOf(a.severity) - URGENCY.indexOf(b.severity));
+  const all = fold(serious).sort((a, b) => URGENCY.indexOf(a.severity) - URGENCY.indexOf(b.severity));
+  // Each cause takes the place of its most urgent effect, and its effects follow it.
+  const causeOf = (problem) =>
+    all.find((it) => it.reason === problem.cause?.reason && it.subject === problem.cause.subject) ?? problem;
+  const effectsOf = (cause) => all.filter((it) => it.cause && it !== cause && causeOf(it) === cause);
+  const causes = [...new Set(all.map((it) => it.cause ? causeOf(it) : it))];
+  return causes.flatMap((cause) => [cause, ...effectsOf(cause).map((it) => ({ ...it, isEffect: true }))]);
 }
 
 export function problemList(problems, shownMax = PROBLEMS_MAX) {
@@ -76,7 +82,7 @@ export function problemList(problems, shownMax = PROBLEMS_MAX) {
     const { subject, title, message, action, severity, startTime, others = [] } = problem;
     const unnamed = others.length > NAMED_MAX && ` and ${others.length - NAMED_MAX} more`;
     const place = subject.includes("/agents/") ? `agents/${agentName(subject)}` : subject.startsWith("nodes/") && subject;
-    return element("li.problem",
+    return element(problem.isEffect ? "li.problem.effect" : "li.problem",
       square({ SEVERITY_CRITICAL: "parked", SEVERITY_WARNING: "waiting" }[severity] ?? "stopped"),
       element("div",
         element("b", place ? element("a", { href: `#${place}` }, title) : title),

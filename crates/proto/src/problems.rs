@@ -32,6 +32,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("MOVES_PAUSED", Critical, "failover is paused", "failover"),
     kind("NO_SPARE_VOTER", Critical, "no further voter may fail", "node list"),
     kind("NOTHING_COMMITS", Critical, "the cluster decides nothing", "node list"),
+    kind("VOTER_DIFFERS", Critical, "the state of the voter {} differs", "node get {}"),
     kind("NODE_COPIED", Critical, "two machines run as {}", "node get {}"),
     kind("DOMAIN_DOWN", Critical, "the domain has no valid certificate", "domain get"),
     kind("WEBHOOKS_DOWN", Critical, "{} receives no webhooks", "node get {}"),
@@ -52,6 +53,8 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NODE_SICK", Critical, "{} is sick", "node get {}"),
     kind("LEADER_STUCK", Critical, "the leader {} leaves work undone", "node get {}"),
     kind("GUESTS_UNANSWERED", Warning, "some guests of {} get no answers", "agent get {}"),
+    kind("INBOX_DAMAGED", Warning, "{} cannot read a file of its inbox", "agent get {}"),
+    kind("CHANNEL_ACCOUNT_FAULT", Warning, "a chat service hinders {}", "agent get {}"),
     kind("NODE_FAILS_AGENTS", Warning, "some agents fail only on {}", "events --node {}"),
     kind("NODE_DISK_DAMAGE", Warning, "the disk of {} has damaged files", "node get {}"),
     kind("HOME_DAMAGED", Warning, "the HOME of {} has damaged files", "agent get {}"),
@@ -63,6 +66,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NODE_JOINING", Warning, "{} has not registered", "node get {}"),
     kind("NODE_DRAINING", Warning, "{} is being drained", "node get {}"),
     kind("NODE_HELD", Warning, "{} is held", "node release {}"),
+    kind("NODE_MOVED", Warning, "{} has another address", "node get {}"),
     kind("NODE_REFUSED", Warning, "{} may not register", "node get {}"),
     kind("NODE_UNREACHABLE", Warning, "{} cannot be called", "node get {}"),
     kind("NODE_RESTLESS", Warning, "{} keeps losing its lease", "events --node {}"),
@@ -183,6 +187,25 @@ pub fn fold<'a, T>(
 /// Returns the reason and the subject, which identify a problem.
 pub fn key(problem: &Problem) -> (&str, &str) {
     (&problem.reason, &problem.subject)
+}
+
+/// Returns the problems that follow from none of the others, each with those that follow from it.
+pub fn by_cause<'a>(problems: &[&'a Problem]) -> Vec<(&'a Problem, Vec<&'a Problem>)> {
+    let first = problems.iter().filter(|it| it.cause.is_none());
+    let mut effects: BTreeMap<(&str, &str), Vec<&Problem>> =
+        first.map(|it| (key(it), Vec::new())).collect();
+    let mut causes: Vec<&Problem> = Vec::new();
+    for &problem in problems {
+        let cause = problem.cause.as_ref().map(|it| (it.reason.as_str(), it.subject.as_str()));
+        match cause.and_then(|cause| effects.get_mut(&cause)) {
+            Some(known) => known.push(problem),
+            None => causes.push(problem),
+        }
+    }
+    let mut all: Vec<(&Problem, Vec<&Problem>)> =
+        causes.into_iter().map(|it| (it, effects.remove(&key(it)).unwrap_or_default())).collect();
+    all.sort_by_key(|(_, effects)| effects.is_empty());
+    all
 }
 
 /// The words by which a loss differs from the other problems with the reason `ANSWERS_UNCOPIED`.

@@ -37,6 +37,9 @@ const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GEN
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
     PROBLEMS,
+    ABSENCE_PROBLEMS,
+    CLOCK_PROBLEMS,
+    "crates/api/src/status/causes.rs",
     ROUTE_PROBLEMS,
     BUDGET_PROBLEMS,
     MEMORY_PROBLEMS,
@@ -50,6 +53,7 @@ const OTHER_CODES: &[&str] = &[
     RUNTIME_PROBLEMS,
     NODE_PROBLEMS,
     VOTER_PROBLEMS,
+    DIGEST_PROBLEMS,
     "crates/core/src/model/tasks/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
@@ -86,6 +90,12 @@ const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
 const NODE_PROBLEMS: &str = "crates/api/src/status/sick_nodes.rs";
 /// The file that finds the problems of consensus.
 const VOTER_PROBLEMS: &str = "crates/api/src/status/voter_problems.rs";
+/// The file that names the voters whose state differs.
+const DIGEST_PROBLEMS: &str = "crates/api/src/status/differing_voters.rs";
+/// The file that names fenced and moved nodes.
+const ABSENCE_PROBLEMS: &str = "crates/api/src/status/absent_nodes.rs";
+/// The file that names wrong clocks.
+const CLOCK_PROBLEMS: &str = "crates/api/src/status/clock_problems.rs";
 /// The file that compares runtime definitions.
 const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
 /// The file that finds the problems about tasks and schedules.
@@ -234,6 +244,9 @@ fn the_page_of_problems_lists_every_problem() {
         RUNTIME_PROBLEMS,
         NODE_PROBLEMS,
         VOTER_PROBLEMS,
+        DIGEST_PROBLEMS,
+        ABSENCE_PROBLEMS,
+        CLOCK_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));

@@ -3,7 +3,9 @@
 //! Read `problems.rs` first, which finds the problems that `status` lists.
 //!
 //! - `sick_nodes.rs` describes the conditions of nodes.
-//! - `voter_problems.rs` finds the problems of consensus.
+//! - `absent_nodes.rs` describes the nodes that are fenced or have moved.
+//! - `clock_problems.rs` names wrong clocks.
+//! - `voter_problems.rs` and `differing_voters.rs` find the problems of consensus.
 //! - `memory_problems.rs` finds the problems about memory and swap.
 //! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `webhook_problems.rs` finds the problems about webhooks.
@@ -11,14 +13,19 @@
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
 //! - `shared_bots.rs` hints at agents whose guests are not kept apart.
 //! - `absences.rs` finds the agents that have not served for long.
+//! - `causes.rs` links problems to their causes.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
 //! - `agent_counts.rs` counts the agents in each state.
 //! - `overview/` serves the stream of changes and the metrics, and `notifier/` tells of problems.
 
 mod absences;
+pub(crate) mod absent_nodes;
 pub(crate) mod agent_counts;
 mod budget_problems;
+pub(crate) mod causes;
+pub(crate) mod clock_problems;
+pub(crate) mod differing_voters;
 pub(crate) mod disk_problems;
 pub(crate) mod domain_problems;
 pub(crate) mod guest_problems;

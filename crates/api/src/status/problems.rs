@@ -12,7 +12,7 @@ use fleet_control::{
 use fleet_core::{
     Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Schedulable,
     State,
-    model::{AgentSpec, Backups, ConditionKind, Network, Rollout},
+    model::{AgentSpec, Backups, Network, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
         pending::{waits_for, waits_for_home, waits_for_its_node},
@@ -44,7 +44,7 @@ fn about_fleet(fleet: &FleetName, problem: Problem) -> Problem {
     about(resource::fleet(fleet), problem)
 }
 
-/// Gives a problem its title, its severity and its command.
+/// Gives a problem its severity and its command, and the usual title unless it has one.
 pub(crate) fn complete(state: &State, problem: &mut Problem) {
     let node = problem
         .subject
@@ -52,7 +52,11 @@ pub(crate) fn complete(state: &State, problem: &mut Problem) {
         .and_then(|id| state.nodes().get(&NodeId(id.parse().ok()?)));
     let ids: Vec<&str> = problem.subject.split('/').skip(1).step_by(2).collect();
     let name = node.map_or_else(|| ids.join("/"), |node| node.name.to_string());
+    let own_title: String = std::mem::take(&mut problem.title);
     fleet_proto::problems::complete(problem, &name);
+    if !own_title.is_empty() {
+        problem.title = own_title;
+    }
 }
 
 /// Hints at a rebalance that the leader does not make by itself.
@@ -203,10 +207,19 @@ const BACKUP_MS: u64 = 7 * 24 * 3_600 * 1_000;
 const AHEAD_MAX_MS: u64 = 3_600 * 1_000;
 
 /// Warns when the latest backup is old or dated in the future, or when an old cluster has none.
-pub(crate) fn of_backups(cluster: &Cluster, now: Timestamp) -> Option<Problem> {
-    let latest = Some(cluster.backed_up).filter(|at| at.0 > 0).unwrap_or(cluster.created);
+/// `age_ms` returns the age of the cluster.
+pub(crate) fn of_backups(
+    cluster: &Cluster,
+    now: Timestamp,
+    age_ms: impl FnOnce() -> u64,
+) -> Option<Problem> {
+    let latest = cluster.backed_up;
     let is_ahead = latest > now.plus_ms(AHEAD_MAX_MS);
-    (is_ahead || latest.plus_ms(BACKUP_MS) <= now).then(|| {
+    let is_due = match latest {
+        Timestamp(0) => age_ms() >= BACKUP_MS,
+        _ => is_ahead || latest.plus_ms(BACKUP_MS) <= now,
+    };
+    is_due.then(|| {
         let days = now.0.saturating_sub(latest.0) / (24 * 3_600 * 1_000);
         let message = match cluster.backed_up {
             Timestamp(0) => "nobody has stored a backup of this cluster yet".to_owned(),
@@ -345,7 +358,7 @@ fn nodes(state: &State, found: &mut Vec<Problem>) {
 fn of_node(state: &State, node: &Node, found: &mut Vec<Problem>) {
     let name = format!("node {} ({})", node.id, node.name);
     match (node.status, node.schedulable) {
-            (NodeStatus::Fenced, _) => found.push(fenced(state, node, &name)),
+            (NodeStatus::Fenced, _) => {}
             (NodeStatus::Joining, _) => found.push(problem(
                 "NODE_JOINING",
                 format!("{name} was admitted, but has not registered yet"),
@@ -399,27 +412,6 @@ fn of_webhooks(node: &str, why: &str) -> Option<Problem> {
     let action = "renew the files or free the address that [webhooks] names in config.toml there; the \
                   node notices that within seconds";
     Some(problem(reason, format!("{node}: {why}"), action))
-}
-
-fn fenced(state: &State, node: &Node, name: &str) -> Problem {
-    let left = state.placed_on(node.id).len();
-    let (what, action) = match left {
-        0 => (
-            "none of its agents run there".to_owned(),
-            "start its machine and daemon; if both run, read the daemon's log, which may name a full disk; \
-             or `fleet-cluster node remove` the node",
-        ),
-        _ => (
-            format!("{left} sticky or pinned agents may still run there"),
-            "start its machine and daemon; or cut its power, then `fleet-cluster node confirm-dead` the node",
-        ),
-    };
-    let why = match node.health.condition(ConditionKind::DiskFailed) {
-        _ if node.is_shut_down => "was shut down",
-        Some(_) => "has a failed disk",
-        None => "is out of reach",
-    };
-    problem("NODE_FENCED", format!("{name} {why} and was fenced; {what}"), action)
 }
 
 /// Describes an agent that reports another live copy of its session, and where the two copies may
@@ -544,7 +536,7 @@ pub(crate) fn of_agent(
         if urgent.is_none() { super::memory_problems::of_agent(observed, agent) } else { None };
     let [failing, waiting] = of_messages(agent, condition);
     let of_guests = super::guest_problems::of_agent(observed, agent);
-    let all = [urgent, failing, waiting, of_guests, of_memory].into_iter().flatten();
+    let all = [urgent, failing, waiting].into_iter().chain(of_guests).chain([of_memory]).flatten();
     all.map(|found| about(resource::agent(&agent.id), found)).collect()
 }
 
@@ -612,7 +604,8 @@ pub(crate) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
          commands work only on the machine itself",
         node.id, node.name, node.address.peer
     );
-    let action = "give the machine that address again, or open the port";
+    let action = "open the port, give the machine that address again, or run `fleet-cluster \
+                  set-address` there with its new one";
     Some(about_node(node.id, problem("NODE_UNREACHABLE", message, action)))
 }
 
@@ -656,30 +649,6 @@ pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
         *message = format!("{message}{separator}{subject} {port}");
     }
     problems.into_values().collect()
-}
-
-/// Describes the nodes whose clocks differ from those of most nodes.
-pub(crate) fn of_clocks(state: &State, found: &Findings) -> Vec<Problem> {
-    let refusing = found.refusing.iter().filter_map(|node| {
-        let id = *node;
-        let node = called(state, id)?;
-        Some((
-            id,
-            format!("the clock of {node} is so wrong that the node refuses all certificates"),
-        ))
-    });
-    let differing = found.clocks_ahead_ms.iter().filter_map(|(node, ahead_ms)| {
-        let id = *node;
-        let (node, usual) = (called(state, *node)?, called(state, found.usual_clock?)?);
-        let difference = ports::clock_difference(*ahead_ms);
-        Some((id, format!("the clock of {node} is {difference} the clock of {usual}")))
-    });
-    let action = "compare `timedatectl` on the nodes, and turn on time synchronisation; until then, \
-                  the times of events, tokens, backups and copies of HOMEs may be wrong";
-    let messages = refusing.chain(differing);
-    messages
-        .map(|(node, message)| about_node(node, problem("CLOCKS_DIFFER", message, action)))
-        .collect()
 }
 
 /// Describes agents that would lose more than some seconds of work with their nodes.
@@ -760,11 +729,11 @@ mod tests {
         let mut cluster = fleet_control::test_records::state().cluster().unwrap().clone();
         let (now, ahead) = (Timestamp(2 * BACKUP_MS), Timestamp(50 * BACKUP_MS));
         (cluster.created, cluster.backed_up) = (Timestamp(1), ahead);
-        assert!(of_backups(&cluster, now).unwrap().message.contains("dated in the future"));
+        assert!(of_backups(&cluster, now, || 0).unwrap().message.contains("dated in the future"));
         (cluster.created, cluster.backed_up) = (ahead, Timestamp(1));
-        assert!(of_backups(&cluster, now).unwrap().message.contains("13 days old"));
+        assert!(of_backups(&cluster, now, || 0).unwrap().message.contains("13 days old"));
         cluster.backed_up = now.plus_ms(AHEAD_MAX_MS);
-        assert!(of_backups(&cluster, now).is_none());
+        assert!(of_backups(&cluster, now, || 0).is_none());
         let backups = Backups { is_on: true, complete: ahead, ..Backups::default() };
         assert_eq!(of_target(&backups, now)[0].reason, "BACKUP_STALE");
     }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use fleet_control::{auth::caller::Caller, leader::Meters};
+use fleet_control::{
+    auth::caller::Caller,
+    leader::{Meters, cluster::links::Links},
+};
 use fleet_core::{
     Agent, Desired, Fleet, NodeStatus, State,
     model::{ConditionKind, ModelRoute, Provider},
@@ -15,21 +18,27 @@ use fleet_types::{AgentId, NodeId, RouteName};
 
 use super::problems::{called, problem};
 
-/// A node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
-///
-/// The key `fleet/agent embeddings=route/model` has the reason why a bot searches by words.
-struct Reports(BTreeMap<String, (NodeId, String)>);
+/// The nodes' knowledge about the routes.
+struct Reports<'a> {
+    /// A node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
+    ///
+    /// The key `fleet/agent embeddings=route/model` has the reason why a bot searches by words.
+    failures: BTreeMap<String, (NodeId, String)>,
+    /// The reason why no node reaches a provider, by its URL.
+    unreached: BTreeMap<String, String>,
+    meters: &'a Meters,
+}
 
-impl Reports {
+impl<'a> Reports<'a> {
     /// Collects the reports of the nodes that are up.
-    fn of(state: &State, meters: &Meters) -> Self {
+    fn of(state: &State, meters: &'a Meters, links: &Links) -> Self {
         let mut all: BTreeMap<String, (NodeId, String)> = BTreeMap::new();
         for (node, reports) in meters.failures() {
             if state.nodes().get(&node).is_some_and(|it| it.status == NodeStatus::Active) {
                 all.extend(reports.into_iter().map(|(key, why)| (key, (node, why))));
             }
         }
-        Self(all)
+        Self { failures: all, unreached: links.unreached_providers(), meters }
     }
 
     /// Returns the lack of a broken route, and the remedy.
@@ -49,16 +58,41 @@ impl Reports {
                 return Some((format!("the stopped agent {id}"), action));
             }
         }
-        let (node, why): &(NodeId, String) = self.0.get(&format!("{}/{name}", fleet.name))?;
-        let mut lack: String = format!("failing calls on {}: {why}", called(state, *node)?);
+        let key: String = format!("{}/{name}", fleet.name);
+        let failure: Option<&(NodeId, String)> = self.failures.get(&key);
+        let unreached: Option<&String> = match &route.provider {
+            Provider::Url(url) => self.unreached.get(url),
+            _ => None,
+        };
+        let server: &str = if route.options.proxy.is_empty() { "provider" } else { "proxy" };
+        let mut lack: String = match failure {
+            Some((node, why)) => format!("failing calls on {}: {why}", called(state, *node)?),
+            None => format!("a {server} that no node reaches: {}", unreached?),
+        };
         if !route.options.fallback.is_empty() {
             lack += &format!("; the fallback is {}", route.options.fallback.join(", "));
         }
+        let Some((node, _)) = failure.filter(|_| unreached.is_none()) else {
+            let action: String = format!(
+                "check the {server}'s address and whether it is up, and the DNS and the firewalls \
+                 of the nodes; the first connection ends this"
+            );
+            return Some((lack, action));
+        };
         let node = state.nodes().get(node)?;
         if let Some(cause) = node.health.condition(ConditionKind::ProviderUnreachable)
             && matches!(&route.provider, Provider::Url(url) if cause.subjects.contains(url))
         {
             return Some((lack, super::sick_nodes::repair(node, cause.kind)));
+        }
+        if let Some(other) = self.meters.works_elsewhere(node.id, &key) {
+            lack += &format!("; the route works on {}", called(state, other)?);
+            let action: String = format!(
+                "let the provider accept calls from the address of {}; until then, the agents \
+                 whose calls fail try other nodes",
+                node.name
+            );
+            return Some((lack, action));
         }
         let action: &str = "check the route's address and key, and the account at the provider; a \
                             new key ends this, and so does a good call of the kind that failed";
@@ -68,7 +102,7 @@ impl Reports {
     /// Returns the running agents whose requests through a route fail, each with the reason.
     fn agents(&self, state: &State, fleet: &Fleet, route: &RouteName) -> Vec<(AgentId, &String)> {
         let prefix: String = format!("{}/{route}/", fleet.name);
-        let reports = self.0.range(prefix.clone()..);
+        let reports = self.failures.range(prefix.clone()..);
         let reports = reports.map_while(|(key, (_, why))| Some((key.strip_prefix(&prefix)?, why)));
         let running = reports.filter_map(|(agent, why)| {
             let id: AgentId = AgentId { fleet: fleet.name.clone(), agent: agent.parse().ok()? };
@@ -84,7 +118,7 @@ impl Reports {
         if stated.is_empty() || agent.desired == Desired::Stopped {
             return None;
         }
-        let (_, why) = self.0.get(&format!("{id} embeddings={stated}"))?;
+        let (_, why) = self.failures.get(&format!("{id} embeddings={stated}"))?;
         let message = format!("bot {id} searches by words: {why}");
         let action =
             format!("mend any fault of the model, and run `fleet-cluster knowledge embed {id}`");
@@ -99,9 +133,10 @@ impl Reports {
 pub(crate) fn health(
     state: &State,
     meters: &Meters,
+    links: &Links,
     fleet: &Fleet,
 ) -> BTreeMap<String, RouteHealth> {
-    let reports: Reports = Reports::of(state, meters);
+    let reports: Reports<'_> = Reports::of(state, meters, links);
     let of_route = |name: &RouteName| {
         let agents = reports.agents(state, fleet, name).into_iter();
         RouteHealth {
@@ -113,8 +148,8 @@ pub(crate) fn health(
 }
 
 /// Describes the broken routes and the agents with failing requests, in fleets that have agents.
-pub(crate) fn find(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
-    let reports: Reports = Reports::of(state, meters);
+pub(crate) fn find(state: &State, meters: &Meters, links: &Links, caller: &Caller) -> Vec<Problem> {
+    let reports: Reports<'_> = Reports::of(state, meters, links);
     let mut found: Vec<Problem> = Vec::new();
     // A template for `fleet copy` has only stopped bots, and needs no key.
     let needs_routes = |it: &Agent| it.desired == Desired::Running || it.spec.bot.is_none();

@@ -1,23 +1,32 @@
-//! Describes sick nodes, and points the problems that follow from a sickness to their cause.
+//! Describes sick nodes.
 
 use fleet_client::OTHER_NODE;
-use fleet_control::leader::{Copies, Observed};
+use fleet_control::leader::Observed;
 use fleet_core::{
     Node, NodeStatus, State,
     model::{ConditionKind, Phase},
     scheduler::healing::{Hindrance, Remedy},
 };
-use fleet_proto::{convert::health::describe, v1::Problem};
-use fleet_types::{AgentId, NodeId};
+use fleet_proto::{
+    convert::health::{describe, lacks_files},
+    v1::Problem,
+};
 
-use super::problems::{about_node, problem};
+use super::{
+    absent_nodes::Contact,
+    problems::{about_node, problem},
+};
 
 /// Returns the way to repair a fault.
 pub(super) fn repair(node: &Node, kind: ConditionKind) -> String {
     let name = &node.name;
-    let has_moved = node.health.condition(kind).is_some_and(|it| it.detail.contains(OTHER_NODE));
+    let detail: &str = node.health.condition(kind).map_or("", |it| &it.detail);
     match kind {
-        ConditionKind::Unreachable if has_moved => {
+        _ if lacks_files(detail) => format!(
+            "`systemctl restart fleet-cluster` on {name}; if that helps only for a time, raise \
+             `LimitNOFILE` of that unit, or `fs.file-max`"
+        ),
+        ConditionKind::Unreachable if detail.contains(OTHER_NODE) => {
             format!("{name} has another address now: run `fleet-cluster set-address` there")
         }
         ConditionKind::DiskFailed => {
@@ -124,6 +133,27 @@ fn of_sickness(state: &State, observed: &Observed, node: &Node) -> Option<Proble
     Some(problem("NODE_SICK", message, &action))
 }
 
+/// Describes a node whose ports were closed, unless they are known to be closed still. The condition
+/// outlasts the fault, because only a registered node is probed.
+fn of_past_blockade(node: &Node, contact: Contact<'_>) -> Option<Problem> {
+    let Node { id, name, health, .. } = node;
+    let mut sicknesses = health.conditions.iter().filter(|it| it.kind.is_sickness());
+    if !health.is_sick() || !sicknesses.all(|it| it.kind == ConditionKind::Unreachable) {
+        return None;
+    }
+    let (now, action) = if contact.links.reopened.contains(id) {
+        ("its ports are open again", "wait: the condition ends soon after the node has a lease")
+    } else if contact.is_gone(node) {
+        let action = "start its machine and daemon; `fleet-cluster doctor` there shows whether \
+                      its ports are open again";
+        ("now it does not call the leader either", action)
+    } else {
+        return None;
+    };
+    let message = format!("node {id} ({name}) took no calls from other nodes; {now}");
+    Some(problem("NODE_SICK", message, action))
+}
+
 fn of_slow_disk(node: &Node) -> Option<Problem> {
     let slow = node.health.condition(ConditionKind::DiskSlow)?;
     let message = format!("node {} ({}) {}", node.id, node.name, describe(slow));
@@ -165,10 +195,10 @@ fn of_bans(node: &Node) -> Option<Problem> {
 }
 
 /// Returns the problems that follow from the health of the nodes.
-pub(crate) fn find(state: &State, observed: &Observed) -> Vec<Problem> {
+pub(crate) fn find(state: &State, observed: &Observed, contact: Contact<'_>) -> Vec<Problem> {
     let of_node = |node: &Node| {
         let all = [
-            of_sickness(state, observed, node),
+            of_past_blockade(node, contact).or_else(|| of_sickness(state, observed, node)),
             of_slow_disk(node),
             of_relapses(node),
             of_bans(node),
@@ -185,34 +215,4 @@ pub(crate) fn drain_obstacle(state: &State, observed: &Observed, node: &Node) ->
     }
     let why = observed.unreachable().remove(&node.id)?;
     Some(format!("the leader cannot call the node at {} ({why})", node.address.peer))
-}
-
-/// Returns the nodes on which the subject of a problem depends.
-fn nodes_behind(state: &State, copies: &Copies, subject: &str) -> Option<Vec<NodeId>> {
-    if let Some(number) = subject.strip_prefix("nodes/") {
-        return Some(vec![NodeId(number.parse().ok()?)]);
-    }
-    let id: AgentId = subject.strip_prefix("fleets/")?.replacen("/agents/", "/", 1).parse().ok()?;
-    let agent = state.agent(&id)?;
-    Some(agent.placement.iter().map(|it| it.node).chain(copies.keeper(agent)).collect())
-}
-
-/// Replaces the general advice of a problem if a condition of a node is its cause.
-pub(crate) fn name_cause(state: &State, copies: &Copies, problem: &mut Problem) {
-    let explains: fn(ConditionKind) -> bool = match problem.reason.as_str() {
-        "NODE_FENCED" => |kind| kind.cuts_off() || kind == ConditionKind::DiskFailed,
-        "NODE_DISK_LOW" => |kind| kind == ConditionKind::DiskFull,
-        "NODE_UNREACHABLE" | "NODE_REFUSED" | "NODE_DRAINING" | "PORT_BLOCKED" | "HOME_BEHIND"
-        | "HOME_UNKEPT" | "ANSWERS_UNCOPIED" | "AGENT_UNKNOWN" => ConditionKind::cuts_off,
-        _ => return,
-    };
-    let nodes = nodes_behind(state, copies, &problem.subject).unwrap_or_default();
-    let advice = nodes.iter().filter_map(|id| state.nodes().get(id)).find_map(|node| {
-        let kind = node.health.conditions.iter().map(|it| it.kind).find(|kind| explains(*kind))?;
-        let fault = fleet_proto::convert::health::fault(kind);
-        Some(format!("node {} {fault}: {}", node.name, repair(node, kind)))
-    });
-    if let Some(advice) = advice {
-        problem.action = advice;
-    }
 }

@@ -33,6 +33,7 @@ fn of_stalled(node: &Node) -> Problem {
 /// problem, or gets one soon.
 pub(crate) fn find(
     state: &State,
+    leader: NodeId,
     stalls: &Stalls,
     is_explained: impl Fn(&Node) -> bool,
 ) -> Vec<Problem> {
@@ -48,7 +49,20 @@ pub(crate) fn find(
         found.push(problem("NOTHING_COMMITS", message, action));
     }
     let (all, up) = voters(state, &Vec::from_iter(stalls.voters.iter().copied()));
-    if all > 1 && up <= all / 2 + 1 {
+    if let Some(leader) = state.nodes().get(&leader).filter(|_| all > 1 && up <= all / 2) {
+        // Only a leader with a majority answers, so the voters run.
+        let message = format!(
+            "node {} ({}) leads with a majority, but only {up} of {all} voters have a lease and \
+             take entries",
+            leader.id, leader.name
+        );
+        let action = format!(
+            "`fleet-cluster doctor` on the voters tries their disks, and their way to the leader \
+             at {} and {}",
+            leader.address.peer, leader.address.lease
+        );
+        found.push(problem("NO_SPARE_VOTER", message, &action));
+    } else if all > 1 && up <= all / 2 + 1 {
         let message =
             format!("{up} of {all} voters are up: the loss of one more stops the cluster");
         let action =
@@ -59,4 +73,42 @@ pub(crate) fn find(
     let stalled = stalled.filter(|it| it.status == NodeStatus::Active && !is_explained(it));
     found.extend(stalled.map(of_stalled));
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_core::Record;
+
+    use super::*;
+
+    /// Returns the problems of three voters, of which the first leads and the last ones are fenced.
+    fn problems(fenced: u64, stalls: &Stalls, is_explained: bool) -> Vec<Problem> {
+        let first: Node = fleet_control::test_records::state().nodes()[&NodeId(1)].clone();
+        let voters = (1..=3).map(|id| {
+            let status = if id + fenced > 3 { NodeStatus::Fenced } else { NodeStatus::Active };
+            let name = format!("n{id}").parse().unwrap();
+            Record::Node(Node { id: NodeId(id), name, status, ..first.clone() }.into())
+        });
+        find(&State::restore(voters), NodeId(1), stalls, |_| is_explained)
+    }
+
+    #[test]
+    fn logs_that_stand_still_are_named_once() {
+        let reasons = |stalls: Stalls, is_explained| {
+            Vec::from_iter(problems(0, &stalls, is_explained).into_iter().map(|it| it.reason))
+        };
+        let one = Stalls { voters: [NodeId(3)].into(), ..Stalls::default() };
+        assert!(reasons(Stalls::default(), false).is_empty());
+        assert_eq!(reasons(one.clone(), false), ["NO_SPARE_VOTER", "VOTER_STALLED"]);
+        assert_eq!(reasons(one, true), ["NO_SPARE_VOTER"]);
+        let all = Stalls { is_commit_stalled: true, ..Stalls::default() };
+        assert_eq!(reasons(all, false), ["NOTHING_COMMITS"]);
+    }
+
+    #[test]
+    fn a_running_leader_does_not_call_its_majority_down() {
+        let said = |fenced| problems(fenced, &Stalls::default(), false).remove(0).message;
+        assert!(said(1).starts_with("2 of 3 voters are up"));
+        assert!(said(3).starts_with("node 1 (n1) leads with a majority, but only 0 of 3"));
+    }
 }

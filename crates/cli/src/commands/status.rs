@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{KINDS, fold, folding_key, likewise},
+    problems::{KINDS, by_cause, fold, folding_key, likewise},
     v1::{ClusterStatus, Node, Problem},
 };
 
@@ -35,6 +35,9 @@ pub struct Status {
 
 /// Pause between updates with `--watch`.
 const WATCHING: Duration = Duration::from_secs(2);
+
+/// Most waiting moves that are shown without `-o wide`.
+const MOVES_SHOWN: usize = 3;
 
 /// Moves a terminal's cursor to the top and clears what is below.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -106,28 +109,61 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
     if lacks_target && status.agents > 0 { HINT } else { "" }
 }
 
-/// Returns the problems without the hints. Many agents of a fleet share an entry, unless `wide`.
-fn problems(status: &ClusterStatus, wide: bool) -> String {
-    let serious = status.problems.iter().filter(|problem| !is_hint(problem));
-    let entries: Vec<(&Problem, Vec<&Problem>)> = if wide {
-        serious.map(|it| (it, Vec::new())).collect()
-    } else {
-        fold(serious, folding_key)
-    };
-    let mut text: String = String::new();
+/// Returns each problem with those that it stands for. Many agents of a fleet share an entry,
+/// unless `wide`.
+fn entries<'a>(problems: Vec<&'a Problem>, wide: bool) -> Vec<(&'a Problem, Vec<&'a Problem>)> {
+    match wide {
+        true => problems.into_iter().map(|it| (it, Vec::new())).collect(),
+        false => fold(problems, folding_key),
+    }
+}
+
+/// Returns the lines of a problem. An effect does not repeat the advice of its `cause`.
+fn entry(problem: &Problem, others: &[&Problem], cause: Option<&Problem>) -> String {
+    let Problem { message, reason, action, .. } = problem;
+    let (mark, indent) = if cause.is_some() { ("  - ", "    ") } else { ("! ", "  ") };
+    let mut text: String = format!("\n{mark}{message} [{reason}]");
     // Writing to a string cannot fail.
-    for (Problem { message, reason, action, .. }, others) in entries {
-        let _ = write!(text, "\n! {message} [{reason}]\n  ");
-        if !others.is_empty() {
-            let names: String = likewise(others.iter().map(|it| &it.subject));
-            let _ = write!(text, "{names}; `-o wide` shows each\n  ");
+    if !others.is_empty() {
+        let names: String = likewise(others.iter().map(|it| &it.subject));
+        let _ = write!(text, "\n{indent}{names}; `-o wide` shows each");
+    }
+    if cause.is_none_or(|cause| !action.ends_with(&cause.action)) {
+        let _ = write!(text, "\n{indent}{action}");
+    }
+    text
+}
+
+/// Returns the problems without the hints, each cause with its effects under it.
+fn problems(status: &ClusterStatus, wide: bool) -> String {
+    let serious: Vec<&Problem> = status.problems.iter().filter(|it| !is_hint(it)).collect();
+    let (causes, lone): (Vec<_>, Vec<_>) =
+        by_cause(&serious).into_iter().partition(|(_, effects)| !effects.is_empty());
+    let mut text: String = String::new();
+    for (cause, effects) in causes {
+        text += &entry(cause, &[], None);
+        for (effect, others) in entries(effects, wide) {
+            text += &entry(effect, &others, Some(cause));
         }
-        text.push_str(action);
+    }
+    for (problem, others) in entries(lone.into_iter().map(|(it, _)| it).collect(), wide) {
+        text += &entry(problem, &others, None);
     }
     for (reason, count) in &status.unlisted_problems {
         let _ = write!(text, "\nnot listed: {count} more [{reason}]");
     }
     text
+}
+
+/// Returns a line for each of the first moves that wait.
+fn waiting_moves(status: &ClusterStatus, wide: bool) -> String {
+    let shown = status.waiting_moves.iter().take(if wide { usize::MAX } else { MOVES_SHOWN });
+    let more: usize = (status.waiting_move_count as usize).saturating_sub(shown.len());
+    let lines = shown.map(|it| {
+        let agent: String = it.agent.trim_start_matches("fleets/").replacen("/agents/", "/", 1);
+        format!("move: {agent} {} ({})\n", it.message, it.cause)
+    });
+    lines.chain((more > 0).then(|| format!("move: {more} more wait\n"))).collect()
 }
 
 fn table(status: &ClusterStatus, wide: bool) -> String {
@@ -161,6 +197,7 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
     if status.move_policy.is_some_and(|policy| policy.heal == Some(false)) {
         let _ = writeln!(text, "healing is off, so agents stay on sick nodes");
     }
+    text.push_str(&waiting_moves(status, wide));
     if let Some(line) = backups(status) {
         let _ = writeln!(text, "{line}");
     }
@@ -325,6 +362,49 @@ mod tests {
         let shown = problems(&status, false);
         assert!(shown.contains("a4, a5 and 34 more") && shown.contains("! small/a0"), "{shown}");
         assert_eq!([shown, problems(&status, true)].map(|it| it.matches('!').count()), [2, 41]);
+    }
+
+    #[test]
+    fn a_cause_comes_first_with_its_effects_under_it() {
+        let effect = |reason: &str, of: &str, action: &str| Problem {
+            cause: Some(fleet_proto::v1::problem::Cause {
+                reason: of.into(),
+                subject: String::new(),
+            }),
+            action: action.into(),
+            ..problem(reason, "effect")
+        };
+        let all = vec![
+            problem("BACKUP_OLD", "alone"),
+            effect("NO_SPARE_VOTER", "NODE_SICK", "promote"),
+            problem("NODE_SICK", "cause"),
+            effect("PORT_BLOCKED", "NODE_SICK", "n3 is sick: do this"),
+            effect("HOME_BEHIND", "UNLISTED", "look"),
+        ];
+        let expected = "
+! cause [NODE_SICK]
+  do this
+  - effect [NO_SPARE_VOTER]
+    promote
+  - effect [PORT_BLOCKED]
+! alone [BACKUP_OLD]
+  do this
+! effect [HOME_BEHIND]
+  look";
+        assert_eq!(problems(&ClusterStatus { problems: all, ..lacking(0) }, false), expected);
+    }
+
+    #[test]
+    fn waiting_moves_are_counted_and_are_no_problems() {
+        let waiting = fleet_proto::v1::WaitingMove {
+            agent: "fleets/f/agents/a".into(),
+            cause: "its node is sick".into(),
+            message: "waits".into(),
+        };
+        let status =
+            ClusterStatus { waiting_moves: vec![waiting; 5], waiting_move_count: 30, ..lacking(0) };
+        let end = "move: f/a waits (its node is sick)\nmove: 27 more wait\n\nnothing is wrong";
+        assert!(table(&status, false).ends_with(end));
     }
 
     #[test]

@@ -19,6 +19,8 @@ use fleet_types::NodeId;
 /// Time for which a refused machine and the epochs of a node are remembered, in milliseconds. A
 /// refused machine retries every five seconds.
 const REMEMBERED_MS: u64 = 60_000;
+/// Time within which a running daemon renews its lease or tries to register, in milliseconds.
+pub const CALLS_WITHIN_MS: u64 = 30_000;
 /// A node that begins this many epochs within that time does not recover by itself.
 const EPOCHS_MAX: usize = 5;
 
@@ -86,6 +88,8 @@ struct NodeHistory {
     epochs_ms: VecDeque<u64>,
     /// The time of the last refusal, and both machines.
     refused: Option<(u64, Instability)>,
+    /// The time of the latest registration or renewal that has arrived, and its source.
+    called: Option<(u64, IpAddr)>,
 }
 
 /// The leader's record of machines.
@@ -148,6 +152,19 @@ impl Machines {
                 known.epochs_ms.pop_front();
             }
         });
+    }
+
+    /// Notes that a node has called this leader, whatever the answer is.
+    pub(crate) fn note_call(&self, node: NodeId, from: Option<IpAddr>) {
+        if let Some(from) = from {
+            self.with(node, |known| known.called = Some((raw_ms(), from.to_canonical())));
+        }
+    }
+
+    /// Returns the address from which a node has called of late.
+    pub fn calls_from(&self, node: NodeId) -> Option<IpAddr> {
+        let (at_ms, from) = self.nodes.lock().expect("no holder panics").get(&node)?.called?;
+        (raw_ms().saturating_sub(at_ms) < CALLS_WITHIN_MS).then_some(from)
     }
 
     /// Returns the nodes that keep losing their leases, with the reasons.

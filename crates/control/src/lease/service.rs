@@ -109,6 +109,7 @@ impl LeaseService for Service {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         let receipt_ms = raw_ms();
+        let from = request.remote_addr().map(|address| address.ip());
         let caller = request.extensions().get::<Principal>().copied();
         let request = request.into_inner();
         let RenewRequest { node_id, epoch, nonce, relayed, .. } = request;
@@ -134,6 +135,7 @@ impl LeaseService for Service {
             };
             return answer.map_err(|_| Status::deadline_exceeded("the leader did not answer"))?;
         }
+        self.leases.machines.note_call(node, from.filter(|_| !relayed));
         self.confirm(raft).await?;
         let hold_now = || {
             raft.read(|state| {

@@ -18,9 +18,19 @@ pub fn fault(kind: ConditionKind) -> &'static str {
     }
 }
 
+/// The words that follow the name of a node whose daemon can open no further file or socket.
+pub const OUT_OF_FILES: &str = "has run out of open files";
+
+/// Returns whether an error says that a process can open no further file or socket.
+pub fn lacks_files(error: &str) -> bool {
+    // Linux writes the first letter in upper case, and our own sentences in lower case.
+    error.contains("oo many open files")
+}
+
 /// Like [`fault`], with the measurement.
 pub fn describe(condition: &Condition) -> String {
-    format!("{} ({})", fault(condition.kind), condition.detail)
+    let fault = if lacks_files(&condition.detail) { OUT_OF_FILES } else { fault(condition.kind) };
+    format!("{fault} ({})", condition.detail)
 }
 
 pub(super) fn condition(condition: &Condition) -> NodeCondition {

@@ -12,7 +12,7 @@
 mod delivery;
 mod endings;
 mod message;
-mod news;
+pub(super) mod news;
 mod outages;
 mod results;
 mod telling;

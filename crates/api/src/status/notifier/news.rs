@@ -52,7 +52,7 @@ pub(super) struct Editor {
     gone: BTreeMap<Key, Timestamp>,
 }
 
-pub(super) fn time_of(time: prost_types::Timestamp) -> Timestamp {
+pub(in crate::status) fn time_of(time: prost_types::Timestamp) -> Timestamp {
     let milliseconds: i64 = time.seconds * 1_000 + i64::from(time.nanos) / 1_000_000;
     Timestamp(u64::try_from(milliseconds).unwrap_or(0))
 }

@@ -23,7 +23,7 @@ use fleet_types::{AgentId, FleetName, NodeId, Timestamp, limits::WATCHERS_MAX};
 use prometheus::{HistogramOpts, HistogramVec};
 use tokio::sync::{Notify, watch};
 
-use crate::status::{absences::Absences, listing};
+use crate::status::{absences::Absences, listing, notifier::news::time_of};
 
 /// Most removed agents that the board remembers. A reader that is further behind gets a snapshot.
 const REMOVED_MAX: usize = 2_000;
@@ -322,7 +322,9 @@ impl Board {
 
         for problem in &mut status.problems {
             let key = (problem.reason.clone(), problem.subject.clone());
-            let (since, last) = picture.problems.entry(key).or_insert((now, now));
+            // A beginning from the log counts if an earlier leader may have seen the problem.
+            let stored = problem.start_time.map(time_of).filter(|at| *at < picture.began);
+            let (since, last) = picture.problems.entry(key).or_insert((stored.unwrap_or(now), now));
             *last = now;
             problem.start_time = Some(timestamp(*since));
         }

@@ -13,8 +13,10 @@ use std::{
     time::Duration,
 };
 
+use fleet_client::OTHER_NODE;
 use fleet_core::{NodeAddress, NodeStatus, Role, State};
-use fleet_types::NodeId;
+use fleet_proto::convert::health::lacks_files;
+use fleet_types::{Host, HostPort, NodeId};
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
@@ -60,6 +62,14 @@ pub struct Findings {
     pub clocks_ahead_ms: BTreeMap<NodeId, i64>,
     /// The node with the median clock.
     pub usual_clock: Option<NodeId>,
+    /// True if no majority of the clocks agrees, so that `usual_clock` may be wrong, too.
+    pub is_time_disputed: bool,
+    /// Fenced nodes whose daemons answer.
+    pub answering: BTreeSet<NodeId>,
+    /// Nodes that are recorded as cut off, and whose ports all nodes reach again.
+    pub reopened: BTreeSet<NodeId>,
+    /// Nodes that are no longer at their addresses, each with the new one if it is known.
+    pub moved: BTreeMap<NodeId, Option<HostPort>>,
     /// Nodes whose clocks are so wrong that they refuse certificates.
     pub refusing: BTreeSet<NodeId>,
     /// DNS names that nodes serve with their own certificates, for each node that has said so.
@@ -126,6 +136,7 @@ struct Member {
     is_voter: bool,
     /// A change of this field starts a round.
     status: NodeStatus,
+    is_cut_off: bool,
 }
 
 fn members(state: &State) -> Vec<Member> {
@@ -134,6 +145,7 @@ fn members(state: &State) -> Vec<Member> {
         address: node.address.clone(),
         is_voter: node.role == Role::Voter,
         status: node.status,
+        is_cut_off: node.health.is_cut_off(),
     });
     members.collect()
 }
@@ -174,15 +186,25 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
                 };
                 for to in tried.into_iter().filter(|to| is_up(to.id) || is_cut(to)) {
                     for address in ports::addresses(&to.address) {
-                        let Some(why) = blocked.get(&address).cloned() else { continue };
+                        // A node that can open no socket has not tried the port.
+                        let why = blocked.get(&address).filter(|why| !lacks_files(why));
+                        let Some(why) = why.cloned() else { continue };
                         findings.blocked.insert(Link { to: to.id, address, from: from.id }, why);
                     }
                 }
             }
             Some(Reaction::WrongClock) => drop(findings.refusing.insert(from.id)),
+            Some(Reaction::Silent(why)) if why == OTHER_NODE => {
+                findings.moved.insert(from.id, None);
+            }
             _ => {}
         }
     }
+    let up = members.iter().filter(|it| is_up(it.id));
+    let is_open = |it: &&Member| findings.blocked.keys().all(|link| link.to != it.id);
+    findings.reopened =
+        up.clone().filter(|it| it.is_cut_off).filter(is_open).map(|it| it.id).collect();
+    findings.answering = up.filter(|it| it.status == NodeStatus::Fenced).map(|it| it.id).collect();
     // The leader's own clock may be the wrong one, so the median counts as right.
     clocks.sort_unstable();
     if let Some((usual_ms, usual)) = clocks.get(clocks.len() / 2).copied() {
@@ -190,8 +212,23 @@ fn judge(members: &[Member], reactions: &BTreeMap<NodeId, Reaction>) -> Findings
         let differs = |(_, lead): &(NodeId, i64)| lead.unsigned_abs() > ports::CLOCK_TOLERANCE_MS;
         findings.clocks_ahead_ms = leads.filter(differs).collect();
         findings.usual_clock = Some(usual);
+        findings.is_time_disputed = 2 * findings.clocks_ahead_ms.len() >= clocks.len();
     }
     findings
+}
+
+/// Returns the address from which a silent node calls, if the node also answers there.
+async fn new_address(leader: &Leader, member: &Member) -> Option<HostPort> {
+    let old: HostPort = HostPort::parse_stored(&member.address.api).ok()?;
+    let host = Host::Ip(leader.leases.machines.calls_from(member.id)?);
+    let new: HostPort = Some(HostPort::new(host, old.port())).filter(|new| *new != old)?;
+    let reaction = ports::ask(&leader.identity, member.id, &ports::address_at(&new), &[]).await;
+    let is_silent = |reaction: &Reaction| matches!(reaction, Reaction::Silent(_));
+    if is_silent(&reaction) {
+        return None;
+    }
+    // The daemon may have started between the two calls, on a machine with several addresses.
+    is_silent(&ports::ask(&leader.identity, member.id, &member.address, &[]).await).then_some(new)
 }
 
 async fn round(leader: &Leader, members: &[Member]) -> Findings {
@@ -199,11 +236,22 @@ async fn round(leader: &Leader, members: &[Member]) -> Findings {
     for (from, tried) in pairs(members) {
         let addresses: Vec<_> = tried.iter().flat_map(|to| ports::addresses(&to.address)).collect();
         calls.push(async move {
-            (from.id, ports::ask(&leader.identity, from.id, &from.address, &addresses).await)
+            let reaction = ports::ask(&leader.identity, from.id, &from.address, &addresses).await;
+            let new = match reaction {
+                Reaction::Silent(_) => new_address(leader, from).await,
+                _ => None,
+            };
+            ((from.id, reaction), new.map(|new| (from.id, Some(new))))
         });
     }
-    let reactions = stream::iter(calls).buffer_unordered(NODES_AT_ONCE).collect().await;
-    judge(members, &reactions)
+    let results = stream::iter(calls).buffer_unordered(NODES_AT_ONCE);
+    let (reactions, moved): (BTreeMap<NodeId, Reaction>, Vec<_>) = results.unzip().await;
+    let mut findings = judge(members, &reactions);
+    findings.moved.extend(moved.into_iter().flatten());
+    // Open ports prove nothing while real calls still fail.
+    let refused = leader.leases.refused();
+    findings.reopened.retain(|it| !leader.links.probes.is_missed(*it) && !refused.contains_key(it));
+    findings
 }
 
 pub(in crate::leader) const RHYTHM: Rhythm =
@@ -222,7 +270,10 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         let failed: BTreeSet<Link> = findings.blocked.keys().cloned().collect();
         let is_calm = failed.is_empty()
             && findings.clocks_ahead_ms.is_empty()
-            && findings.refusing.is_empty();
+            && findings.refusing.is_empty()
+            && findings.answering.is_empty()
+            && findings.moved.is_empty()
+            && !known.iter().any(|it| it.is_cut_off);
         findings.blocked.retain(|link, _| suspected.contains(link));
         suspected = failed;
         log_news(&leader.links.findings(), &findings);
@@ -271,7 +322,13 @@ mod tests {
         let member = |id| {
             let at = |port| format!("n{id}:{port}");
             let address = NodeAddress { api: at(7400), peer: at(7401), lease: at(7402) };
-            Member { id: NodeId(id), address, is_voter: id <= 3, status: NodeStatus::Active }
+            Member {
+                id: NodeId(id),
+                address,
+                is_voter: id <= 3,
+                status: NodeStatus::Active,
+                is_cut_off: false,
+            }
         };
         (1..=count).map(member).collect()
     }
@@ -314,6 +371,13 @@ mod tests {
     fn the_clock_that_differs_from_most_is_wrong_even_on_the_leader() {
         let found = judged([tried(&[], 0), tried(&[], -60_000), tried(&[], -61_000)]);
         assert_eq!(Vec::from_iter(found.clocks_ahead_ms), [(NodeId(1), 60_000)]);
-        assert_eq!(found.usual_clock, Some(NodeId(2)));
+        assert_eq!((found.usual_clock, found.is_time_disputed), (Some(NodeId(2)), false));
+    }
+
+    #[test]
+    fn a_node_without_sockets_finds_no_blocked_port() {
+        let blocked = [("n2:7402".into(), "too many open files".into())].into();
+        let short = Reaction::Tried { name: String::new(), blocked, ahead_ms: 0, certified: None };
+        assert!(judged([short, tried(&[], 0), tried(&[], 0)]).blocked.is_empty());
     }
 }

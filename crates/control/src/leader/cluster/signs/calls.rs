@@ -6,7 +6,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fleet_core::{NodeAddress, scheduler::healing::Call};
-use fleet_proto::host::{Echoed, TryNodeRequest, TryNodeResponse};
+use fleet_proto::{
+    convert::health::lacks_files,
+    host::{Echoed, TryNodeRequest, TryNodeResponse},
+};
 use fleet_types::NodeId;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
@@ -32,6 +35,10 @@ fn witnesses(leader: &Leader, node: NodeId) -> Vec<(NodeId, Client)> {
 
 /// Returns none if the ports are open and the daemon is slow, because agents can cause that.
 fn judge(address: &NodeAddress, tried: &TryNodeResponse) -> Option<Call> {
+    // A witness that can open no socket has not tried the ports.
+    if tried.blocked.values().any(|why| lacks_files(why)) {
+        return None;
+    }
     if tried.blocked.contains_key(&address.api) || tried.blocked.contains_key(&address.peer) {
         let ports: Vec<_> = tried.blocked.iter().map(|(at, why)| format!("{at}: {why}")).collect();
         return Some(Call::Blocked(ports.join(", ")));

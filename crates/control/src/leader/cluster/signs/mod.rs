@@ -10,7 +10,7 @@ pub(in crate::leader) mod lease_port;
 mod providers;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
@@ -49,6 +49,8 @@ struct Probed {
     task: AbortHandle,
     /// The results of calls and of providers.
     signs: Signs,
+    /// URLs of the providers that the node has missed in the round before the latest one.
+    missed_before: BTreeSet<String>,
 }
 
 /// The probed nodes.
@@ -68,6 +70,12 @@ impl Probes {
     /// Returns whether some node has failed to call another one.
     pub(in crate::leader) fn have_failed_calls(&self) -> bool {
         self.all().values().flat_map(|it| it.signs.calls.values()).any(|call| *call != Call::Works)
+    }
+
+    /// Returns whether the latest call of some witness to this node has failed.
+    pub(super) fn is_missed(&self, node: NodeId) -> bool {
+        let all = self.all();
+        all.get(&node).is_some_and(|it| it.signs.calls.values().any(|call| *call != Call::Works))
     }
 
     /// Returns the pause between two probes of a node, which is `usual` in a small cluster.
@@ -163,7 +171,14 @@ fn follow_nodes(leader: &Leader, state: &State, tasks: &mut JoinSet<()>) {
         let Ok(client) = channel.map(Client::new) else { continue };
         let address = node.address.clone();
         let task = tasks.spawn(probe(leader.clone(), node.id, address.clone(), client.clone()));
-        let probed = Probed { address, is_voter, client, task, signs: Signs::default() };
+        let probed = Probed {
+            address,
+            is_voter,
+            client,
+            task,
+            signs: Signs::default(),
+            missed_before: BTreeSet::new(),
+        };
         all.insert(node.id, probed);
     }
 }

@@ -12,11 +12,11 @@ use std::{
 
 use fleet_client::outbound::remote_server;
 use fleet_core::{State, model::Provider, scheduler::healing::Check};
-use fleet_proto::host::TryProvidersRequest;
+use fleet_proto::{convert::health::lacks_files, host::TryProvidersRequest};
 use fleet_types::{HostPort, NodeId};
 use tokio::time::{sleep, timeout};
 
-use super::{Client, Leader};
+use super::{Client, Leader, Links};
 use crate::network::ports::ADDRESSES_MAX;
 
 const PAUSE: Duration = Duration::from_secs(7);
@@ -66,6 +66,9 @@ async fn round(leader: &Leader, client: &mut Client) -> Option<BTreeMap<String, 
     let addresses = servers.iter().map(|(server, _)| server.clone()).collect();
     let answer = timeout(ANSWER_TIMEOUT, client.try_providers(TryProvidersRequest { addresses }));
     let unreached = answer.await.ok()?.ok()?.into_inner().unreached;
+    if unreached.values().any(|why| lacks_files(why)) {
+        return None;
+    }
     let mut checks = BTreeMap::new();
     for (server, users) in servers {
         let check: Check =
@@ -83,7 +86,29 @@ async fn round(leader: &Leader, client: &mut Client) -> Option<BTreeMap<String, 
 pub(super) async fn run(leader: &Leader, node: NodeId, mut client: Client) {
     loop {
         let checks = round(leader, &mut client).await.unwrap_or_default();
+        if let Some(probed) = leader.links.probes.all().get_mut(&node) {
+            let has_failed =
+                |url: &&String| probed.signs.providers.get(*url).is_some_and(Result::is_err);
+            probed.missed_before = checks.keys().filter(has_failed).cloned().collect();
+        }
         leader.note_probe(node, |signs| signs.providers = checks);
         sleep(leader.links.probes.pause(PAUSE)).await;
+    }
+}
+
+impl Links {
+    /// Returns the URLs of the providers that each node has missed twice in a row, with an error.
+    pub fn unreached_providers(&self) -> BTreeMap<String, String> {
+        let mut errors: BTreeMap<&String, Option<&str>> = BTreeMap::new();
+        let all = self.probes.all();
+        for probed in all.values() {
+            for (url, check) in &probed.signs.providers {
+                let error = check.as_ref().err().filter(|_| probed.missed_before.contains(url));
+                // The server before the error may be the proxy of another fleet.
+                let error = error.and_then(|it| Some(it.split_once(": ")?.1));
+                errors.entry(url).and_modify(|known| *known = known.and(error)).or_insert(error);
+            }
+        }
+        errors.into_iter().filter_map(|(url, it)| Some((url.clone(), it?.to_owned()))).collect()
     }
 }

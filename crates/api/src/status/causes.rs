@@ -1,0 +1,158 @@
+//! Links each problem that follows from the fault of a node to the problem of that fault, and
+//! dates the problems whose beginning the log has.
+
+use std::collections::BTreeMap;
+
+use fleet_control::leader::Copies;
+use fleet_core::{
+    Agent, Node, NodeStatus, Role, State,
+    model::ConditionKind,
+    scheduler::pending::{waits_for_home, waits_for_its_node},
+};
+use fleet_proto::{
+    convert::api::timestamp,
+    resource,
+    v1::{Problem, problem::Cause},
+};
+use fleet_raft::Stalls;
+use fleet_types::NodeId;
+
+/// The problems that take a node out of the cluster. Each one explains the later ones of its node.
+const OUTAGES: [&str; 6] =
+    ["NODE_MOVED", "NODE_SICK", "NODE_UNREACHABLE", "NODE_REFUSED", "NODE_FENCED", "VOTER_STALLED"];
+
+fn node_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Node> {
+    state.nodes().get(&NodeId(problem.subject.strip_prefix("nodes/")?.parse().ok()?))
+}
+
+fn agent_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Agent> {
+    let subject = Some(problem.subject.as_str()).filter(|it| it.contains("/agents/"))?;
+    state.agent(&resource::parse_agent("subject", subject).ok()?)
+}
+
+/// Returns the position of a node's problem in [`OUTAGES`]. Most sicknesses leave the node in.
+fn rank(node: &Node, problem: &Problem) -> Option<usize> {
+    let is_out =
+        node.health.is_cut_off() || node.health.condition(ConditionKind::DiskFailed).is_some();
+    OUTAGES.iter().position(|it| *it == problem.reason && (is_out || *it != "NODE_SICK"))
+}
+
+/// The problems that can be causes, by their nodes.
+struct Causes<'a> {
+    state: &'a State,
+    copies: &'a Copies,
+    stalls: &'a Stalls,
+    /// The first problem of [`OUTAGES`] that each node has, with its rank.
+    outages: BTreeMap<NodeId, (usize, &'a Problem)>,
+    sicknesses: BTreeMap<NodeId, &'a Problem>,
+}
+
+impl<'a> Causes<'a> {
+    fn outage(&self, node: NodeId) -> Option<&'a Problem> {
+        self.outages.get(&node).map(|(_, problem)| *problem)
+    }
+
+    /// Returns the sickness of a node that has this condition, or the cause of that sickness.
+    fn sickness(&self, node: &Node, kind: ConditionKind) -> Option<&'a Problem> {
+        let sick = *self.sicknesses.get(&node.id)?;
+        node.health.condition(kind)?;
+        rank(node, sick).map_or(Some(sick), |_| self.outage(node.id))
+    }
+
+    fn of_node(&self, node: &Node, problem: &Problem) -> Option<&'a Problem> {
+        let own: usize = match problem.reason.as_str() {
+            "NODE_DISK_LOW" => return self.sickness(node, ConditionKind::DiskFull),
+            // These follow only from the three faults that keep calls from the node.
+            "PORT_BLOCKED" | "NODE_DRAINING" | "NODE_JOINING" => 3,
+            _ => rank(node, problem)?,
+        };
+        self.outages.get(&node.id).filter(|(first, _)| *first < own).map(|(_, cause)| *cause)
+    }
+
+    fn of_agent(&self, agent: &Agent, problem: &Problem) -> Option<&'a Problem> {
+        // A voter that takes no entries still runs agents and keeps copies.
+        let outage = |node| self.outage(node).filter(|it| it.reason != "VOTER_STALLED");
+        let own = || outage(agent.placement.as_ref()?.node);
+        match problem.reason.as_str() {
+            "HOME_BEHIND" | "HOME_UNKEPT" | "ANSWERS_UNCOPIED" if !problem.is_loss => {
+                own().or_else(|| outage(self.copies.keeper(agent)?))
+            }
+            "AGENT_UNKNOWN" => own(),
+            "AGENT_NOT_SERVING" => own().or_else(|| {
+                let node = self.state.node_without_provider(agent)?;
+                self.sickness(node, ConditionKind::ProviderUnreachable)
+            }),
+            "AGENT_PENDING" if waits_for_home(agent) || waits_for_its_node(self.state, agent) => {
+                outage(self.state.home_of(&agent.id)?)
+            }
+            _ => None,
+        }
+    }
+
+    fn of(&self, problem: &Problem) -> Option<&'a Problem> {
+        if problem.reason == "NO_SPARE_VOTER" {
+            let voters = self.state.nodes().values().filter(|node| node.role == Role::Voter);
+            let is_down =
+                |it: &&Node| it.status != NodeStatus::Active || self.stalls.voters.contains(&it.id);
+            return voters.filter(is_down).find_map(|node| self.outage(node.id));
+        }
+        match node_of(self.state, problem) {
+            Some(node) => self.of_node(node, problem),
+            None => self.of_agent(agent_of(self.state, problem)?, problem),
+        }
+    }
+}
+
+/// Returns the advice of the cause, if the problem's own advice would lead astray.
+fn advice(problem: &Problem, cause: &Problem) -> Option<String> {
+    let is_final: bool = matches!(cause.reason.as_str(), "NODE_MOVED" | "NODE_SICK");
+    let has_own_way: bool =
+        matches!(problem.reason.as_str(), "NO_SPARE_VOTER" | "AGENT_PENDING" | "AGENT_NOT_SERVING");
+    (is_final && !has_own_way).then(|| format!("{}: {}", cause.title, cause.action))
+}
+
+/// Gives the problems their causes. The problems must have their titles.
+pub(crate) fn link(state: &State, copies: &Copies, stalls: &Stalls, problems: &mut [Problem]) {
+    let mut causes =
+        Causes { state, copies, stalls, outages: BTreeMap::new(), sicknesses: BTreeMap::new() };
+    for problem in &*problems {
+        let Some(node) = node_of(state, problem) else { continue };
+        if problem.reason == "NODE_SICK" {
+            causes.sicknesses.insert(node.id, problem);
+        }
+        if let Some(rank) = rank(node, problem)
+            && causes.outages.get(&node.id).is_none_or(|(known, _)| rank < *known)
+        {
+            causes.outages.insert(node.id, (rank, problem));
+        }
+    }
+    let of_problem = |problem: &Problem| {
+        let cause: &Problem = causes.of(problem)?;
+        let link = Cause { reason: cause.reason.clone(), subject: cause.subject.clone() };
+        Some((link, advice(problem, cause)))
+    };
+    let links: Vec<_> = problems.iter().map(of_problem).collect();
+    for (problem, link) in problems.iter_mut().zip(links) {
+        let Some((cause, advice)) = link else { continue };
+        problem.cause = Some(cause);
+        problem.action = advice.unwrap_or_else(|| std::mem::take(&mut problem.action));
+    }
+}
+
+/// Gives a problem the time of its beginning, if the log has that time.
+pub(crate) fn date(state: &State, problem: &mut Problem) {
+    let start = || match problem.reason.as_str() {
+        "NODE_FENCED" => node_of(state, problem)?.health.absent_since,
+        "NODE_SICK" => {
+            let conditions = node_of(state, problem)?.health.conditions.iter();
+            conditions.filter(|it| it.kind.is_sickness()).map(|it| it.since).min()
+        }
+        "AGENT_UNREADY"
+        | "AGENT_CRASH_LOOPING"
+        | "AGENT_NOT_SERVING"
+        | "AGENT_CHANNEL_DOWN"
+        | "AGENT_MESSAGES_FAILING" => agent_of(state, problem)?.failure()?.since,
+        _ => None,
+    };
+    problem.start_time = start().map(timestamp);
+}
