@@ -194,6 +194,28 @@ socketserver.TCPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), H).serve_for
     until(10, "unready", || (cluster.agent("f/a")["state"] == "STATE_UNREADY").then_some(()));
 }
 
+#[test]
+fn a_server_that_hangs_restarts_on_its_node() {
+    let cluster = cluster();
+    let script = "import http.server, os, socketserver, time
+class H(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        if os.path.exists('hang'): os.remove('hang'); time.sleep(3600)
+        self.send_response(200); self.end_headers()
+socketserver.TCPServer.allow_reuse_address = True
+socketserver.TCPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), H).serve_forever()";
+    let probe = r#"{"probe": {"kind": "http", "interval_ms": 200, "start_timeout_s": 5}}"#;
+    let create = ["agent", "create", "f/a", "--runtime", "exec", "--config-file", "-", "--"];
+    let created = cluster.cli_with(&[&create[..], &["python3", "-c", script]].concat(), probe);
+    assert_eq!(created.code, 0, "{created:?}");
+    fs::write(cluster.folder(1, "fleets").join("f/a/hang"), "").unwrap();
+    until(20, "the restart", || {
+        let events = cluster.ok(&["events", "--agent", "f/a"]);
+        events.contains("it has answered no probe for").then_some(())
+    });
+    until(10, "ready", || (cluster.agent("f/a")["state"] == "STATE_READY").then_some(()));
+}
+
 /// The first probe must come at once, because the second would come only after ten minutes.
 #[test]
 fn a_restarted_agent_is_probed_at_once() {

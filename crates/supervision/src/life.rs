@@ -331,6 +331,11 @@ impl Life {
         self.policy = policy;
     }
 
+    /// Returns the time that a start may take, in milliseconds.
+    pub fn start_timeout_ms(&self) -> u64 {
+        self.policy.start_timeout_ms
+    }
+
     /// Returns the current state.
     pub fn state(&self) -> State {
         self.state

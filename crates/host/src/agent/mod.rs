@@ -174,6 +174,8 @@ pub(crate) struct Task {
     has_rare_probes: bool,
     /// Time at which the agent last passed its readiness probe, or woke.
     answered_at: Instant,
+    /// Time since which all readiness probes of the ready agent have timed out.
+    hangs_since: Option<Instant>,
     /// True if the current process was probed at least once.
     was_probed: bool,
     /// The running liveness probe.
@@ -272,6 +274,7 @@ impl Task {
             readiness_probe: None,
             has_rare_probes: false,
             answered_at: Instant::now(),
+            hangs_since: None,
             was_probed: false,
             liveness_probe: None,
             home_size: None,

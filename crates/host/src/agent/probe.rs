@@ -19,6 +19,9 @@ use tokio_tungstenite::{
 
 use crate::agent::http::{Answer, Connection, header_map};
 
+/// Beginning of the error of a probe that has timed out.
+pub(super) const NO_ANSWER: &str = "no answer within";
+
 /// Longest HTTP response that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// Longest WebSocket message that a probe accepts, in bytes. The daemon holds it in its own memory,
@@ -60,7 +63,7 @@ pub(crate) async fn ask(probe: &Probe, block: PortBlock) -> Result<Value, String
     match tokio::time::timeout(limit, probing).await {
         // The text may come from the agent, so limit its length.
         Ok(result) => result.map_err(|why| shortened(&why)),
-        Err(_) => Err(format!("no answer within {} ms", limit.as_millis())),
+        Err(_) => Err(format!("{NO_ANSWER} {} ms", limit.as_millis())),
     }
 }
 

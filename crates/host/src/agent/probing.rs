@@ -14,6 +14,7 @@ use fleet_supervision::{
     rest::{Event as RestEvent, State as RestState},
 };
 use serde_json::Value;
+use tokio::time::Instant;
 
 use crate::{
     agent::{Task, customers::CHANNEL_POLL, probe},
@@ -66,6 +67,7 @@ impl Task {
     /// Cancels the running probes.
     pub(super) fn stop_probing(&mut self) {
         (self.readiness_probe, self.liveness_probe) = (None, None);
+        self.hangs_since = None;
     }
 
     /// Returns the event for the result of a readiness probe; none if a failure is excused.
@@ -73,7 +75,22 @@ impl Task {
     /// An excused failure restarts nothing, but the agent's customers wait all the same.
     pub(super) fn take_probe(&mut self, probed: Probed) -> Option<Event> {
         self.customers.note_contact(matches!(probed, Some(Ok(_))));
-        probed.map(|answer| self.probed(answer))
+        self.find_hang(&probed).or_else(|| probed.map(|answer| self.probed(answer)))
+    }
+
+    /// Returns the event that restarts an agent without a liveness probe, once its readiness probes
+    /// have timed out for as long as its start may take. A refusal is an answer, so it ends a hang.
+    fn find_hang(&mut self, probed: &Probed) -> Option<Event> {
+        let is_silent = matches!(probed, Some(Err(why)) if why.starts_with(probe::NO_ANSWER));
+        let is_watched = self.plan.as_ref().is_some_and(|plan| plan.liveness.is_none());
+        if !is_silent || !is_watched || self.life.state() == State::Starting {
+            self.hangs_since = None;
+            return None;
+        }
+        let waited: Duration = self.hangs_since.get_or_insert_with(Instant::now).elapsed();
+        let why = || format!("it has answered no probe for {} s", waited.as_secs());
+        (waited.as_millis() >= self.life.start_timeout_ms().into())
+            .then(|| Event::Stuck { why: why() })
     }
 
     /// Starts each probe that is due and not running.

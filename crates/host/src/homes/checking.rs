@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeMap,
+    fs,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, Instant, SystemTime},
 };
@@ -17,8 +19,17 @@ const AHEAD_KEPT: Duration = Duration::from_secs(600);
 /// Time for which damage is a problem of the disk.
 const DAMAGE_SHOWN: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-#[derive(Default)]
-pub(super) struct Checks(Mutex<Results>);
+pub(super) struct Checks {
+    results: Mutex<Results>,
+    /// The file that describes the latest damage for the next daemon. An operator may delete it.
+    damage_file: PathBuf,
+}
+
+impl Checks {
+    pub(super) fn new(damage_file: PathBuf) -> Self {
+        Self { results: Mutex::default(), damage_file }
+    }
+}
 
 #[derive(Default)]
 struct Results {
@@ -28,28 +39,35 @@ struct Results {
     sound_copies: BTreeMap<u32, u64>,
     /// The lines of the damaged HOMEs.
     damaged_homes: BTreeMap<AgentId, u64>,
-    /// The latest damage, with its time.
+    /// The latest damage, with its time, if the disk has refused the file.
     damage: Option<(Instant, String)>,
 }
 
 impl NodeHomes {
     fn results(&self) -> MutexGuard<'_, Results> {
-        self.checks.0.lock().expect("no holder panics")
+        self.checks.results.lock().expect("no holder panics")
     }
 
     fn note_damage(&self, agent: &AgentId, state: &str) {
         let path = self.of(agent).state_path(state);
         tracing::error!(%agent, path = %path.display(), "files differ from their stored digests");
-        self.results().damage = Some((
-            Instant::now(),
-            format!("has found damaged files on the disk of {}", path.display()),
-        ));
+        let text: String = format!("has found damaged files on the disk of {}", path.display());
+        let is_stored: bool = fs::write(&self.checks.damage_file, &text).is_ok();
+        self.results().damage = (!is_stored).then(|| (Instant::now(), text));
     }
 
     /// Describes the latest damage on this disk; an empty text if there is none.
     pub(super) fn damage(&self) -> String {
         let damage = self.results().damage.clone();
-        damage.filter(|(at, _)| at.elapsed() < DAMAGE_SHOWN).map(|it| it.1).unwrap_or_default()
+        let stored = || {
+            let file: &PathBuf = &self.checks.damage_file;
+            // A time in the future comes from a wrong clock, and must not show the problem for good.
+            let age = fs::metadata(file).ok()?.modified().ok()?.elapsed();
+            let is_recent: bool = age.unwrap_or_else(|ahead| ahead.duration()) < DAMAGE_SHOWN;
+            fs::read_to_string(file).ok().filter(|_| is_recent)
+        };
+        let remembered = damage.filter(|(at, _)| at.elapsed() < DAMAGE_SHOWN).map(|it| it.1);
+        remembered.or_else(stored).unwrap_or_default()
     }
 
     fn check_copy(&self, agent: &AgentId, known: &mut Digests) -> Result<bool, StoreError> {

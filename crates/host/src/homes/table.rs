@@ -156,7 +156,7 @@ impl NodeHomes {
             boot: boot.finish(),
             superseded: Mutex::default(),
             with_losses: Mutex::default(),
-            checks: Checks::default(),
+            checks: Checks::new(data_dir.join("disk-damage")),
             peers_of_first_copies: Peers::new(identity),
             first_copies: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
             check_pause,
