@@ -118,7 +118,7 @@ async fn pass(api: &Api, unstored: &mut Option<SiteCertificate>) -> Result<Next,
         return Ok(Next::Change);
     };
     if unstored.is_none() {
-        match known.next_order_ms().map(|it| it.saturating_sub(clock::now().0)) {
+        match known.next_order_ms(clock::now().0).map(|it| it.saturating_sub(clock::now().0)) {
             Some(0) => *unstored = Some(attempt(api, &known).await),
             Some(ms @ ..PAUSE_MS_MAX) => return Ok(Next::Deadline(Duration::from_millis(ms))),
             _ => return Ok(Next::Change),

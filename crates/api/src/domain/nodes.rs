@@ -33,8 +33,7 @@ type Answer<T> = Result<Response<T>, Status>;
 impl Api {
     /// Returns the name at which nodes serve the page.
     pub(crate) fn domain_host(&self, state: &fleet_core::State) -> Option<String> {
-        let domain = self.certification(state)?.domain;
-        (!domain.without_management).then_some(domain.host)
+        fleet_control::auth::sealing::page_host(&self.secrets.sealing, state)
     }
 
     /// Returns the domain as far as a node may know it, from this voter's own state.

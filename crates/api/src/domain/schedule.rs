@@ -45,8 +45,10 @@ impl Certification {
     }
 
     /// Returns the time of the next order; none if the nodes have their own certificates.
-    pub(super) fn next_order_ms(&self) -> Option<u64> {
+    pub(super) fn next_order_ms(&self, now_ms: u64) -> Option<u64> {
         let SiteCertificate { ordered_ms, ordered_for, .. } = self.certificate;
+        // A clock that was far ahead must not stop the renewals.
+        let ordered_ms: u64 = if ordered_ms > now_ms + PAUSE_MAX_MS { 0 } else { ordered_ms };
         let issued = self.issued().filter(|it| it.acme_directory == self.domain.acme_directory);
         let life_ms = issued.map(|it| it.ends_ms.saturating_sub(it.begins_ms));
         // Even a short-lived certificate gets ten attempts, and a wrong clock causes no flood.
@@ -85,7 +87,7 @@ mod tests {
             SiteDomain { host: "a.test:8443".into(), acme_directory, ..Default::default() };
         let mut known = Certification { domain, revision: 2, certificate };
         change(&mut known);
-        known.next_order_ms()
+        known.next_order_ms(100 * DAY)
     }
 
     #[test]
@@ -96,6 +98,7 @@ mod tests {
         assert_eq!(next(|it| it.domain.acme_directory.push('/')), Some(0));
         assert_eq!(next(|it| it.domain.acme_directory.clear()), None);
         assert_eq!(next(|it| it.certificate.ordered_ms = 100 * DAY), Some(103 * DAY));
+        assert_eq!(next(|it| it.certificate.ordered_ms = 500 * DAY), Some(60 * DAY));
     }
 
     #[test]
