@@ -77,6 +77,7 @@ pub fn agent(number: usize) -> Agent {
         evidence: Evidence::First,
         streak: None,
         writes: None,
+        troubles: None,
         former: None,
         left: Timestamp(0),
         takes_any_home: false,

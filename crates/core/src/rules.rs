@@ -220,10 +220,19 @@ pub const RULES_OF_CLAIMED_PARTS: u32 = 13;
 /// First version that stores a bot's model for embeddings.
 pub const RULES_OF_EMBEDDINGS: u32 = 13;
 
+/// First version that stores the look of a web chat, and the age at which its chats are erased.
+pub const RULES_OF_WEB_CHATS: u32 = 13;
+
 /// First version that lists the whole copies of each HOME, and stores the revocation of a lease.
 pub const RULES_OF_COPY_LISTS: u32 = 13;
 
-/// First version that corrects the next time of a schedule without firing it.
+/// First version that stores the failures and trials of agents, setbacks, and the numbers of bans.
+pub const RULES_OF_TROUBLES: u32 = 13;
+
+/// First version that records elections, starts of daemons, reboots and steps of clocks.
+pub const RULES_OF_NEWS: u32 = 13;
+
+/// First version that corrects the next time of a schedule, and the end of a task's pause.
 pub const RULES_OF_CORRECTED_TIMES: u32 = 13;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the

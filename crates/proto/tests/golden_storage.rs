@@ -252,6 +252,7 @@ fn happenings() -> Vec<core::EventKind> {
         EventKind::NewerStateFound,
         EventKind::Outage { length_ms: 120_000, agents: 204 },
         EventKind::AgentEnded { outage_ms: 120_000 },
+        EventKind::NodeNews(core::model::NodeNews::Rebooted),
     ]
 }
 
@@ -271,6 +272,7 @@ fn records() -> Vec<core::Record> {
         home_number: fleet_types::StateNumber::default(),
         chosen: None,
         home_lost: Timestamp(0),
+        is_trial_over: false,
     };
     let placed = core::Agent {
         id: agent(),
@@ -285,6 +287,7 @@ fn records() -> Vec<core::Record> {
         evidence: core::Evidence::First,
         streak: None,
         writes: None,
+        troubles: None,
         former: Some((NodeId(4), Generation(2))),
         left: Timestamp(7),
         takes_any_home: true,
@@ -551,6 +554,7 @@ fn stored_bytes_stay_what_they_are() {
     let all = all.chain(tasks::with_queues().1.into_iter().enumerate());
     let choice = core::EvictAgents { agents: Vec::new(), cause: core::Cause::Choice };
     let all = all.chain([(0, Op::EvictAgents(choice)), (1, bots::embedding())]);
+    let all = all.chain([(1, bots::greeting())]);
     for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
@@ -756,6 +760,7 @@ fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
             .chain(hosting::operations())
             .chain([routes::operation(), routes::plain_operation(), bots::operation()])
             .chain([bots::listening(), routes::with_provider(), bots::embedding()])
+            .chain([bots::greeting()])
         {
             let read = Value::Message(stored_command(&pool, operation.clone()));
             let is_refused = operation.min_rules() > *rules;

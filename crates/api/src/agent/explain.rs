@@ -4,10 +4,10 @@
 use fleet_core::{
     Agent, AgentSpec, EventKind, Evidence, FULL, Lifecycle, Node, NodeCapacity, NodeStatus,
     PendingReason, Shortfall, State, is_small,
-    model::Phase,
     scheduler::{
         explain::{Obstacle, Verdict, explain, remedies},
         pending::waits_for,
+        rating::Objection,
     },
 };
 use fleet_proto::{
@@ -284,21 +284,28 @@ fn compared(state: &State, agent: &Agent, id: NodeId, is_spread: bool) -> String
 }
 
 /// Returns the reason why a node that takes agents may not serve them.
-fn doubt(node: &Node, agent: &Agent) -> Option<String> {
-    if node.health.bans.iter().any(|ban| ban.kind.covers(&agent.id.fleet, &agent.spec)) {
-        return Some(
-            "but the node is the last choice, because such agents have failed there".into(),
-        );
+fn doubt(node: &Node, objection: Option<Objection>) -> Option<String> {
+    if let Some(condition) = node.health.conditions.iter().find(|it| it.kind.is_sickness()) {
+        return Some(format!("but the node is sick: it {}", describe(condition)));
     }
-    match node.health.conditions.iter().find(|it| it.kind.is_sickness()) {
-        Some(condition) => Some(format!("but the node is sick: it {}", describe(condition))),
-        None => (node.health.phase == Phase::Probation)
-            .then(|| "but the node is the last choice, because it has failed recently".into()),
-    }
+    let why: &str = match objection? {
+        Objection::Distrusted => "it has failed recently",
+        Objection::Fails => "such agents have failed there",
+        Objection::Unasked => "the agent's node cannot call it",
+        Objection::Late => "it has not kept up with the agent's HOME",
+        Objection::Unreachable => "it cannot call the agent's node",
+    };
+    Some(format!("but the node is the last choice, because {why}"))
 }
 
 /// Describes for people whether a node suits an agent, and why.
-pub(super) fn shown(state: &State, agent: &Agent, id: NodeId, verdict: &Verdict) -> NodeVerdict {
+pub(super) fn shown(
+    state: &State,
+    agent: &Agent,
+    id: NodeId,
+    verdict: &Verdict,
+    objection: Option<Objection>,
+) -> NodeVerdict {
     let node = state.nodes().get(&id);
     let (suits, reason, message) = match verdict {
         Verdict::Here { agents, load } => {
@@ -319,7 +326,7 @@ pub(super) fn shown(state: &State, agent: &Agent, id: NodeId, verdict: &Verdict)
                 }
                 _ => compared,
             };
-            let why: String = node.and_then(|it| doubt(it, agent)).unwrap_or(why);
+            let why: String = node.and_then(|it| doubt(it, objection)).unwrap_or(why);
             let message = format!(
                 "the agent could run here, besides {agents} others; the node is {full} % full; {why}"
             );
@@ -398,7 +405,9 @@ impl Api {
         let found = self.raft.read(|state| {
             let agent = state.agent(&id)?;
             let verdicts = explain(state, agent);
-            let shown = verdicts.iter().map(|(node, verdict)| shown(state, agent, *node, verdict));
+            let shown = verdicts.iter().map(|(node, verdict)| {
+                shown(state, agent, *node, verdict, self.copies.rate(state, agent, *node))
+            });
             Some((shown.collect(), help(state, agent)))
         });
         let (verdicts, help) = found.unwrap_or_default();

@@ -72,7 +72,7 @@ fn plan_move(state: &State, id: &AgentId, to: Option<NodeId>) -> Result<Eviction
         return Err(from_rejection(&Rejection::NodeUnknown(to)));
     };
     if !matches!(verdict, Verdict::Suits { .. }) {
-        let NodeVerdict { reason, message, .. } = shown(state, agent, to, &verdict);
+        let NodeVerdict { reason, message, .. } = shown(state, agent, to, &verdict, None);
         let message = format!("node {} does not suit: {reason}: {message}", called(to));
         return refuse("NODE_DOES_NOT_SUIT", message);
     }

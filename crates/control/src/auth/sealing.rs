@@ -7,13 +7,13 @@
 //! a replacement of the key.
 
 use fleet_core::{
-    SealedPlace, SealedValue, Secret,
+    SealedPlace, SealedValue, Secret, State,
     commands::Resealed,
     model::{BackupTarget, Notifier, SitePart, SiteValue},
 };
 use fleet_proto::{
     host::Repository,
-    storage::HttpRequest,
+    storage::{HttpRequest, SiteDomain},
     v1::{BackupCredentials, NotifierTarget},
 };
 use fleet_types::{AgentId, FleetName, SecretName};
@@ -223,6 +223,12 @@ pub fn seal_site(keys: &Keyring, part: SitePart, value: &impl Message) -> Vec<u8
 /// Returns a part of the domain's settings; none if it does not open.
 pub fn open_site<T: Message + Default>(keys: &Keyring, value: &SiteValue) -> Option<T> {
     T::decode(&*Purpose::site(value.part).open_with_salt(keys, &value.sealed)?).ok()
+}
+
+/// Returns the host at which the cluster serves the owners' page.
+pub fn page_host(keys: &Keyring, state: &State) -> Option<String> {
+    let domain: SiteDomain = open_site(keys, state.site(SitePart::Domain)?)?;
+    (!domain.without_management).then_some(domain.host)
 }
 
 /// Encrypts a prompt or a result. The text opens for no other fleet.

@@ -25,7 +25,7 @@ pub mod tasks;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-pub use agents::{evictions::count_moving, hosts::observations::Observed};
+pub use agents::{hosts::observations::Observed, moves::count_moving};
 pub use cluster::healing::Remedies;
 use fleet_client::Identity;
 use fleet_core::State;
@@ -42,9 +42,10 @@ pub use rollouts::host_view::HostView;
 use tokio::task::JoinSet;
 
 use self::{
-    agents::{evictions, hosts, placing, relocation},
+    agents::{hosts, moves, placing, relocation},
     cluster::{
-        fencing, healing, keys, links, meeting, outages, own_clock, raft_members, signs, voters,
+        elections, fencing, healing, keys, links, meeting, outages, own_clock, raft_members, signs,
+        voters,
     },
     driver::{Driver, Duty, Rhythm, Topic},
     homes::{backups, copies, lists, uncopied},
@@ -117,8 +118,9 @@ impl Leader {
         self.start(loops, fencing::RHYTHM, fencing::run);
         self.start(loops, healing::RHYTHM, healing::run);
         self.start(loops, outages::RHYTHM, |leader, duty| outages::run(leader, duty, term));
+        self.start(loops, elections::RHYTHM, |leader, duty| elections::run(leader, duty, term));
         self.start(loops, placing::RHYTHM, placing::run);
-        self.start(loops, evictions::RHYTHM, evictions::run);
+        self.start(loops, moves::RHYTHM, moves::run);
         self.start(loops, copies::RHYTHM, copies::run);
         self.start(loops, lists::RHYTHM, lists::run);
         self.start(loops, uncopied::RHYTHM, uncopied::run);
@@ -161,7 +163,7 @@ impl Leader {
             self.leases.note_outage(self.raft.outage_before(term));
             self.observed.clear();
             self.raft.read(|state| self.meters.forget_purged(state));
-            self.copies.clear(&self.timers);
+            self.raft.read(|state| self.copies.clear(state, &self.timers));
             self.observed.turns.reset(&self.timers);
             tracing::info!(raft.term = term, "this node leads");
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };

@@ -28,6 +28,7 @@ pub use agents::{
     delete_agents::DeleteAgents,
     delete_fleet::DeleteFleet,
     evict_agents::{EvictAgents, Eviction},
+    note_troubles::{NoteTroubles, TroubleNote},
     place_agents::PlaceAgents,
     quarantine_ports::QuarantinePorts,
     release_ports::ReleasePorts,
@@ -52,6 +53,7 @@ pub use cluster::{
     hold_node::{HoldChange, HoldNode},
     init_cluster::InitCluster,
     notifiers::{CreateNotifier, DeleteNotifier, RecordTold},
+    record_news::RecordNews,
     record_outage::RecordOutage,
     register_node::RegisterNode,
     remove_node::RemoveNode,
@@ -233,6 +235,8 @@ pub enum Operation {
     RecordTold(RecordTold),
     /// See [`RecordOutage`].
     RecordOutage(RecordOutage),
+    /// See [`RecordNews`].
+    RecordNews(RecordNews),
     /// See [`SetHealth`].
     SetHealth(SetHealth),
     /// See [`EndTelling`].
@@ -241,6 +245,8 @@ pub enum Operation {
     ClaimFleets(ClaimFleets),
     /// See [`SetBans`].
     SetBans(SetBans),
+    /// See [`NoteTroubles`].
+    NoteTroubles(NoteTroubles),
     /// See [`NoteWrites`].
     NoteWrites(NoteWrites),
     /// See [`SetCopyLists`].
@@ -360,10 +366,12 @@ impl Operation {
             Self::DeleteNotifier(op) => op,
             Self::RecordTold(op) => op,
             Self::RecordOutage(op) => op,
+            Self::RecordNews(op) => op,
             Self::SetHealth(op) => op,
             Self::EndTelling(op) => op,
             Self::ClaimFleets(op) => op,
             Self::SetBans(op) => op,
+            Self::NoteTroubles(op) => op,
             Self::NoteWrites(op) => op,
             Self::SetCopyLists(op) => op,
             Self::NoteNewerStates(op) => op,

@@ -48,6 +48,7 @@ impl Operation {
             Self::EvictAgents(op) => op.agents.len(),
             Self::ShutDownNode(op) => op.agents.len(),
             Self::ReportHomesLost(op) => op.agents.len(),
+            Self::NoteTroubles(op) => op.notes.len(),
             Self::NoteWrites(op) => op.agents.len(),
             Self::SetCopyLists(op) => op.lists.len(),
             Self::NoteNewerStates(op) => op.states.len(),

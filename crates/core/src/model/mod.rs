@@ -19,13 +19,14 @@ pub use agents::{
     },
     fleet::{Fleet, Wants},
     setup::Setup,
+    troubles::{Failure, KeeperSetback, Search, Symptom, Troubles},
 };
 pub(crate) use cluster::event::EventGroup;
 pub use cluster::{
     audit::{AuditEntry, AuditNote, fleet_in},
-    event::{Cause, Event, EventKind, Outage, RoleCause},
+    event::{Cause, Event, EventKind, NodeNews, Outage, RoleCause},
     grant::{Grant, GrantRole, Right},
-    health::{AgentKind, Ban, Condition, ConditionKind, Health, Phase, Standing},
+    health::{AgentKind, Ban, BanCount, Condition, ConditionKind, Health, Phase, Standing},
     node::{
         Drain, Hold, Node, NodeAddress, NodeReport, NodeStatus, Quarantine, QuarantineCause, Role,
         Schedulable, accepts_agents, is_trusted,

@@ -6,73 +6,55 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{NodeId, Timestamp, limits::EVICTIONS_MAX};
+use fleet_types::{Timestamp, limits::EVICTIONS_MAX};
 
 use crate::{
-    commands::EvictAgents,
     model::{Agent, Cause, Lifecycle, Node, NodeStatus, Schedulable},
     scheduler::{
         by_priority,
-        planner::Planner,
-        rebalance::{Arriving, eviction, is_leaving},
+        moves::{Goal, Planning, Wait},
+        rebalance::{Arriving, is_leaving},
     },
     state::State,
 };
 
-/// Returns the evictions that are due now, for each drained node.
-pub fn drains(state: &State, now: Timestamp, arriving: &Arriving) -> Vec<EvictAgents> {
-    drains_avoiding(state, now, arriving, &|_| Vec::new())
+/// Skips nodes that are down, because no host is there to confirm that an agent has stopped.
+fn drained_nodes(state: &State) -> impl Iterator<Item = &Node> {
+    let nodes = state.nodes().values();
+    nodes.filter(|it| it.schedulable == Schedulable::Draining && it.status == NodeStatus::Active)
 }
 
-/// Like [`drains`]. `doubtful` returns the nodes that an agent's HOME may not reach.
-pub fn drains_avoiding(
-    state: &State,
-    now: Timestamp,
-    arriving: &Arriving,
-    doubtful: &dyn Fn(&Agent) -> Vec<NodeId>,
-) -> Vec<EvictAgents> {
-    // Skip nodes that are down: no host is there to confirm that an agent has stopped.
-    let draining = state.nodes().values().filter(|node| {
-        node.schedulable == Schedulable::Draining && node.status == NodeStatus::Active
-    });
-    let draining: Vec<&Node> = draining.collect();
-    if draining.is_empty() {
-        return Vec::new();
-    }
-    let mut planner = Planner::beside_moves(state);
-    let evictions = draining.into_iter().map(|node| {
-        let arriving = arriving.get(&node.id).copied().unwrap_or(0);
-        drain(&mut planner, node, now, arriving, doubtful)
-    });
-    evictions.filter(|evict| !evict.agents.is_empty()).collect()
-}
-
-fn drain(
-    planner: &mut Planner<'_>,
-    node: &Node,
-    now: Timestamp,
-    arriving: usize,
-    doubtful: &dyn Fn(&Agent) -> Vec<NodeId>,
-) -> EvictAgents {
-    let state = planner.state();
-    let pace = node.drain.unwrap_or_default();
+fn live_agents<'a>(state: &'a State, node: &Node) -> impl Iterator<Item = &'a Agent> {
     let agents = state.placed_on(node.id).filter_map(|id| state.agent(id));
-    let (going, staying): (Vec<&Agent>, Vec<&Agent>) =
-        agents.filter(|a| a.lifecycle == Lifecycle::Live).partition(|agent| is_leaving(agent));
-    let late = pace.deadline.is_some_and(|deadline| deadline <= now);
-    if late {
-        let agents = staying.into_iter().map(|agent| eviction(agent, None));
-        return EvictAgents {
-            agents: agents.take(EVICTIONS_MAX).collect(),
-            cause: Cause::DrainOverdue,
-        };
+    agents.filter(|agent| agent.lifecycle == Lifecycle::Live)
+}
+
+/// Lets all agents leave the nodes whose drains have reached their deadlines.
+pub(super) fn end_overdue(planning: &mut Planning<'_>, state: &State, now: Timestamp) {
+    let is_overdue =
+        |node: &&Node| node.drain.and_then(|it| it.deadline).is_some_and(|at| at <= now);
+    for node in drained_nodes(state).filter(is_overdue) {
+        for agent in live_agents(state, node).filter(|agent| !is_leaving(agent)) {
+            planning.add_move(Cause::DrainOverdue, agent, None);
+        }
     }
-    let most = if pace.moves_max == 0 { usize::MAX } else { pace.moves_max as usize };
-    let free = most.saturating_sub(going.len() + arriving).min(EVICTIONS_MAX);
-    let agents = by_priority(staying.into_iter())
-        .filter_map(|agent| Some((agent, planner.choose_avoiding(agent, &[], &doubtful(agent))?)))
-        .take(free)
-        .map(|(agent, to)| eviction(agent, Some(to)))
-        .collect();
-    EvictAgents { agents, cause: Cause::Drain }
+}
+
+/// Asks for as many moves as the pace of each drain allows.
+pub(super) fn ask_for_moves(planning: &mut Planning<'_>, state: &State, arriving: &Arriving) {
+    for node in drained_nodes(state) {
+        let pace = node.drain.unwrap_or_default();
+        let (going, staying): (Vec<&Agent>, Vec<&Agent>) =
+            live_agents(state, node).partition(|it| is_leaving(it) || planning.has_move(it));
+        let most: usize = if pace.moves_max == 0 { usize::MAX } else { pace.moves_max as usize };
+        let moving: usize = going.len() + arriving.get(&node.id).copied().unwrap_or(0);
+        let mut free: usize = most.saturating_sub(moving).min(EVICTIONS_MAX);
+        for agent in by_priority(staying.into_iter()) {
+            if free == 0 {
+                planning.add_wait(Cause::Drain, agent, Wait::Pace);
+            } else if planning.ask(Cause::Drain, agent, Goal::Any, &[]) {
+                free -= 1;
+            }
+        }
+    }
 }

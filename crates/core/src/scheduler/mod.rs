@@ -3,9 +3,10 @@
 //! The scheduler only reads the state. Its decisions become commands, which `apply` checks again,
 //! so that a new release may decide differently. `apply` never calls the scheduler.
 //!
-//! Read `planner.rs` first: it chooses a node for an agent. `failover.rs`, `pending.rs`,
-//! `drain.rs`, `shutdown.rs` and `rebalance.rs` decide which agents need a node, and `homes.rs`
-//! with which HOME they continue.
+//! Read `planner.rs` first: it chooses a node for an agent, and `rating.rs` says what speaks
+//! against a node. `failover.rs`, `pending.rs` and `shutdown.rs` decide which agents need a node,
+//! and `homes.rs` with which HOME they continue. `moves.rs` plans the moves that `healing`,
+//! `relocation`, `drain.rs` and `rebalance.rs` ask for.
 //! `groups.rs` keeps the members of a group apart, and `keepers.rs` spreads the copies of HOMEs.
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and
@@ -17,7 +18,7 @@
 
 pub mod change;
 pub mod condition;
-pub mod drain;
+mod drain;
 pub(crate) mod eligible;
 pub mod explain;
 pub mod failover;
@@ -28,8 +29,10 @@ pub mod interruption;
 pub mod keepers;
 pub mod lists;
 pub mod loss_check;
+pub mod moves;
 pub mod pending;
 pub mod planner;
+pub mod rating;
 pub mod rebalance;
 pub mod relocation;
 pub mod shutdown;

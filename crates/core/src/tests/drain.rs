@@ -3,9 +3,9 @@
 use fleet_types::{AgentClass, AgentId, Timestamp, limits::EVICTIONS_MAX};
 
 use crate::{
-    scheduler::{drain, pending, planner::Planner, rebalance},
+    scheduler::{pending, planner::Planner, rebalance},
     tests::fixtures::{
-        Ask, PLAIN, Size, asking, cluster, command, create, fleet, lose, register, sized,
+        Ask, PLAIN, Size, asking, cluster, command, create, drains, fleet, lose, register, sized,
     },
     *,
 };
@@ -23,7 +23,7 @@ fn an_overdue_drain_fits_into_a_log_entry() {
     let set = SetSchedulable { node: nodes[1], schedulable: Schedulable::Draining, drain };
     apply(&mut state, 9_000, &command(Operation::SetSchedulable(set))).unwrap();
     for left in [10, 0] {
-        let evict = drain::drains(&state, Timestamp(2), &rebalance::Arriving::new()).pop().unwrap();
+        let evict = drains(&state, Timestamp(2), &rebalance::Arriving::new()).remove(0);
         assert!(evict.agents.len() == EVICTIONS_MAX || left == 0);
         apply(&mut state, 9_001, &command(Operation::EvictAgents(evict))).unwrap();
         let agents = state.placed_on(nodes[1]).filter_map(|id| state.agent(id));
@@ -178,15 +178,15 @@ fn two_drains_share_the_remaining_room() {
         apply(&mut state, 2_100, &command(Operation::SetSchedulable(set))).unwrap();
     }
     // The third node has room for one block of 32.
-    let leave: usize = drain::drains(&state, Timestamp(1), &rebalance::Arriving::new())
+    let leave: usize = drains(&state, Timestamp(1), &rebalance::Arriving::new())
         .iter()
         .map(|evict| evict.agents.len())
         .sum();
     assert_eq!(leave, 1);
-    let evict = drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop().unwrap();
+    let evict = drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop().unwrap();
     apply(&mut state, 2_101, &command(Operation::EvictAgents(evict))).unwrap();
     assert_eq!(
-        drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()),
+        drains(&state, Timestamp(1), &rebalance::Arriving::new()),
         [],
         "its room is spoken for"
     );
@@ -204,7 +204,7 @@ fn room_is_reserved_for_a_moving_agent() {
     let drain = Some(Drain { moves_max: 0, deadline: None });
     let set = SetSchedulable { node: nodes[1], schedulable: Schedulable::Draining, drain };
     apply(&mut state, 2_100, &command(Operation::SetSchedulable(set))).unwrap();
-    let evict = drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop().unwrap();
+    let evict = drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop().unwrap();
     apply(&mut state, 2_101, &command(Operation::EvictAgents(evict))).unwrap();
     // The other node has room for one agent. A new agent waits until the moving one has arrived or
     // gone elsewhere.
@@ -260,10 +260,10 @@ fn a_drain_keeps_its_pace_and_forces_no_agent_out_early() {
     let set = SetSchedulable { node, schedulable, drain };
     apply(&mut state, 2_100, &command(Operation::SetSchedulable(set))).unwrap();
     let mut moved = 0;
-    while let Some(evict) = drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop() {
+    while let Some(evict) = drains(&state, Timestamp(1), &rebalance::Arriving::new()).pop() {
         assert!(evict.agents.len() <= 3, "at its pace");
         apply(&mut state, 2_101, &command(Operation::EvictAgents(evict.clone()))).unwrap();
-        assert_eq!(drain::drains(&state, Timestamp(1), &rebalance::Arriving::new()), []);
+        assert_eq!(drains(&state, Timestamp(1), &rebalance::Arriving::new()), []);
         for Eviction { agent, generation, to: next } in evict.agents {
             let epoch = state.nodes()[&node].epoch;
             let stopped = ConfirmStopped {
@@ -281,7 +281,7 @@ fn a_drain_keeps_its_pace_and_forces_no_agent_out_early() {
     }
     // The other node has room for four blocks of 32.
     assert_eq!((moved, state.placed_on(node).len()), (4, 2));
-    let late = drain::drains(&state, Timestamp(9_000), &rebalance::Arriving::new()).pop().unwrap();
+    let late = drains(&state, Timestamp(9_000), &rebalance::Arriving::new()).pop().unwrap();
     assert_eq!(late.agents.len(), 2, "at the deadline all leave");
     let set = SetSchedulable { node: nodes[0], schedulable, drain: None };
     let refused = apply(&mut state, 2_103, &command(Operation::SetSchedulable(set))).unwrap_err();

@@ -168,6 +168,15 @@ pub(crate) fn stopped(state: &mut State, agent: &AgentId, next: Option<NodeId>) 
     apply(state, 3_002, &command(Operation::ConfirmStopped(stopped))).unwrap();
 }
 
+pub(crate) fn drains(
+    state: &State,
+    now: Timestamp,
+    arriving: &rebalance::Arriving,
+) -> Vec<EvictAgents> {
+    use crate::scheduler::moves::{Facts, plan};
+    plan(state, &Facts::of_sound_cluster(now, arriving)).commands()
+}
+
 pub(crate) fn carry_out(state: &mut State, it: &rebalance::Move) {
     let evict = rebalance::carry_out(state, slice::from_ref(it), Cause::Rebalance);
     apply(state, 3_001, &command(Operation::EvictAgents(evict))).unwrap();

@@ -9,7 +9,9 @@ use crate::{
     scheduler::{
         healing::{self, Call, Facts, Hindrance, Pending, Remedy, Signs, Waits},
         homes::{Homes, KnownHome},
+        moves,
         planner::Planner,
+        rebalance::Arriving,
     },
     tests::fixtures::*,
     *,
@@ -144,7 +146,6 @@ impl World {
         let known =
             self.state.agents().values().map(|it| (it.id.clone(), vec![copy(it)])).collect();
         let facts = Facts {
-            doubtful: &|_| Vec::new(),
             signs: &self.signs,
             homes: &Homes { known, is_complete: true, ..Homes::default() },
             is_minority: self.is_minority,
@@ -156,8 +157,21 @@ impl World {
         healing::plan(&self.state, &facts).remove(&self.nodes[0]).unwrap_or_default()
     }
 
+    fn plan(&self) -> moves::Plan {
+        let arriving = Arriving::new();
+        let sound = moves::Facts::of_sound_cluster(self.now, &arriving);
+        moves::plan(&self.state, &moves::Facts { sick: &self.remedy().requests, ..sound })
+    }
+
+    fn evictions(&self) -> Vec<Eviction> {
+        self.plan().moves.into_iter().map(|(_, it)| it).collect()
+    }
+
     fn assert_stays(&self, why: &Hindrance) {
-        assert_eq!(self.remedy(), Remedy { hindrance: Some(why.clone()), ..Remedy::default() });
+        let homeless = self.plan().waits.pop().map(|(_, agent, _)| Hindrance::NoRoom(agent));
+        let Remedy { hindrance, fences, .. } = self.remedy();
+        assert_eq!((hindrance.or(homeless).as_ref(), fences), (Some(why), false));
+        assert_eq!(self.evictions(), []);
     }
 }
 
@@ -172,7 +186,7 @@ fn only_a_lasting_fault_moves_agents_and_only_the_affected_ones() {
         assert_eq!(world.remedy(), Remedy::default());
     }
     world.pass(1);
-    let moves: Vec<_> = world.remedy().evictions.into_iter().map(|it| (it.agent, it.to)).collect();
+    let moves: Vec<_> = world.evictions().into_iter().map(|it| (it.agent, it.to)).collect();
     assert_eq!(moves, [(agent_a(), Some(world.nodes[1]))]);
     assert_eq!(healing::unfit_to_lead(&world.state, &world.signs, true), [world.nodes[0]].into());
     world.repair(0);
@@ -225,7 +239,7 @@ fn only_a_fence_needs_a_minority_and_a_missing_provider_leaves_the_node_open() {
     world.cut_uplink(0);
     world.signs(3).full_disk = Some("/srv".into());
     world.pass(16);
-    assert_eq!(world.remedy().evictions.len(), 1);
+    assert_eq!(world.evictions().len(), 1);
     assert!(crate::model::is_trusted(&world.state.nodes()[&world.nodes[0]]));
     world.block(2);
     world.pass(16);
@@ -338,7 +352,7 @@ fn a_missing_runtime_stays_a_condition_after_the_agents_have_left() {
     let bare = NodeReport { runtimes: BTreeMap::new(), ..sized(SIZE) };
     register(&mut world.state, world.nodes[0], bare);
     world.pass(16);
-    let agents = world.remedy().evictions;
+    let agents = world.evictions();
     assert_eq!(agents.len(), 2);
     let evict = EvictAgents { agents: agents.clone(), cause: Cause::SickNode };
     world.commit(Operation::EvictAgents(evict));
@@ -347,4 +361,23 @@ fn a_missing_runtime_stays_a_condition_after_the_agents_have_left() {
     assert!(world.health().is_sick());
     world.pass(200);
     assert_eq!(world.health().phase, Phase::Sound);
+}
+
+#[test]
+fn long_probations_leave_the_agents_half_of_the_nodes() {
+    let mut world = World::new(|_| {});
+    for round in 0..4 {
+        let failing = if round == 0 { 2..4 } else { 1..4 };
+        failing.for_each(|node| world.signs(node).full_disk = Some("/srv".into()));
+        world.pass(17);
+        (1..4).for_each(|node| world.repair(node));
+        world.pass(17);
+    }
+    let trusted = |world: &World| {
+        let nodes = world.nodes.iter().map(|id| &world.state.nodes()[id]);
+        nodes.map(crate::model::is_trusted).collect::<Vec<_>>()
+    };
+    assert_eq!(trusted(&world), [true, false, false, false]);
+    world.pass(60);
+    assert_eq!(trusted(&world), [true, true, false, false]);
 }

@@ -8,11 +8,11 @@ use fleet_types::{
 use crate::{
     model::EventKind,
     scheduler::{
-        drain, pending,
+        pending,
         rebalance::{self, Arriving},
     },
     tests::fixtures::{
-        Ask, PLAIN, Size, asking, cluster, command, create, fleet, lose, register, sized,
+        Ask, PLAIN, Size, asking, cluster, command, create, drains, fleet, lose, register, sized,
         with_nodes,
     },
     *,
@@ -163,11 +163,11 @@ fn a_drain_counts_agents_that_have_not_started_elsewhere() {
     schedule(&mut state, nodes[0], Schedulable::Draining, 4);
     let arriving = |agents| Arriving::from([(nodes[0], agents)]);
     let leave = |state: &State, agents| {
-        let drains = drain::drains(state, Timestamp(1), &arriving(agents));
+        let drains = drains(state, Timestamp(1), &arriving(agents));
         drains.iter().map(|evict| evict.agents.len()).sum::<usize>()
     };
     assert_eq!([leave(&state, 0), leave(&state, 3), leave(&state, 4)], [4, 1, 0]);
-    let evict = drain::drains(&state, Timestamp(1), &arriving(0)).pop().unwrap();
+    let evict = drains(&state, Timestamp(1), &arriving(0)).pop().unwrap();
     change(&mut state, Operation::EvictAgents(evict)).unwrap();
     schedule(&mut state, nodes[0], Schedulable::Cordoned, 0);
     assert_eq!(leave(&state, 0), 0, "nobody else is asked to leave");

@@ -18,8 +18,8 @@ use crate::{
         AuditNote, BackupRun, BackupTarget, Grant, GrantRole, Notifier, TokenCounts, ToldProblem,
         Usage,
     },
-    scheduler::{change::Report, drain, failover, pending, planner::Planner, rebalance},
-    tests::fixtures::{NOW, address, command, fleet, report, spec},
+    scheduler::{change::Report, failover, pending, planner::Planner, rebalance},
+    tests::fixtures::{NOW, address, command, drains, fleet, report, spec},
     *,
 };
 
@@ -69,6 +69,7 @@ pub(super) enum Step {
     Health { node: usize, is_closed: bool },
     Ban { node: usize, agent: usize },
     Writes { agent: usize },
+    Troubles { node: usize, agent: usize },
     List { agent: usize, keeper: Option<usize>, stamp: u8 },
     NewerState { agent: usize, node: usize, is_loss: bool },
     RevokeLease { node: usize },
@@ -94,6 +95,7 @@ pub(super) enum Step {
     Site(u8),
     Webhook { agent: usize, change: u8 },
     Outage { length_ms: u64 },
+    News { node: usize },
     Task { kind: u8, which: usize },
     PurgeFleet { name: u8 },
     Hosting { kind: u8, which: usize },
@@ -153,6 +155,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
         1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Ban { node, agent }),
         1 => any::<usize>().prop_map(|agent| Step::Writes { agent }),
+        1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Troubles { node, agent }),
         1 => any::<(usize, Option<usize>, u8)>()
             .prop_map(|(agent, keeper, stamp)| Step::List { agent, keeper, stamp }),
         1 => any::<(usize, usize, bool)>()
@@ -181,6 +184,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<bool>().prop_map(|is_on| Step::SeparateFleets { is_on }),
         1 => any::<Option<bool>>().prop_map(Step::Compatibility),
         1 => (0_u64..999_000).prop_map(|length_ms| Step::Outage { length_ms }),
+        1 => any::<usize>().prop_map(|node| Step::News { node }),
         1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
         1 => (any::<usize>(), 0_u64..2, 0_u64..100)
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
@@ -396,11 +400,26 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::HoldNode(HoldNode { node: node.id, change })
         }
         Step::RemoveNode { node: n } => Operation::RemoveNode(RemoveNode { node: node(n)?.id }),
+        Step::Troubles { node: n, agent: a } => {
+            let agent = state.agent(&agent(a)?)?;
+            let setbacks = vec![model::KeeperSetback { node: node(n)?.id, until: NOW, count: 1 }];
+            let note = commands::TroubleNote {
+                agent: agent.id.clone(),
+                uid: agent.uid,
+                passed: Some(agent.generation),
+                troubles: model::Troubles { failure: None, setbacks },
+            };
+            Operation::NoteTroubles(commands::NoteTroubles { notes: vec![note] })
+        }
         Step::Ban { node: n, agent: a } => {
             let agent = state.agent(&agent(a)?)?;
             let ban =
                 model::Ban { kind: model::AgentKind::of(&agent.id.fleet, &agent.spec), until: NOW };
-            Operation::SetBans(commands::SetBans { node: node(n)?.id, bans: vec![ban] })
+            Operation::SetBans(commands::SetBans {
+                node: node(n)?.id,
+                bans: vec![ban],
+                counts: Vec::new(),
+            })
         }
         Step::Claim { agent: n } => {
             let claim = commands::WantedClaim {
@@ -456,6 +475,10 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 if is_closed { model::Standing::Closed } else { model::Standing::Trusted };
             let health = model::Health { standing, ..model::Health::default() };
             Operation::SetHealth(commands::SetHealth { node: node(n)?.id, health })
+        }
+        Step::News { node: n } => {
+            let news = model::NodeNews::DaemonStarted;
+            Operation::RecordNews(commands::RecordNews { node: node(n)?.id, news })
         }
         Step::Outage { length_ms } => {
             let ended = NOW.plus_ms(1);
@@ -531,7 +554,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             Operation::EvictAgents(EvictAgents { agents, cause })
         }
         Step::Drains => {
-            Operation::EvictAgents(drain::drains(state, NOW, &rebalance::Arriving::new()).pop()?)
+            Operation::EvictAgents(drains(state, NOW, &rebalance::Arriving::new()).pop()?)
         }
         Step::Rebalance => Operation::EvictAgents(rebalance::automatic(
             state,

@@ -353,3 +353,23 @@ fn only_work_that_lacks_an_agent_brings_a_start_forward() {
         [since(shared), None, since(own), None, Some(NOW), None]
     );
 }
+
+#[test]
+fn a_pause_from_a_clock_that_was_ahead_holds_no_task_back() {
+    let (mut state, nodes) = super::fixtures::cluster(&[super::fixtures::Size {
+        ports: 9,
+        memory_gib: 8,
+        rack: 0,
+        version: 1,
+    }]);
+    create(&mut state, 2_000, fleet(0), "a", Some(nodes[0]), spec(0, 0), Admission::Unchecked)
+        .unwrap();
+    let submit = Operation::SubmitTasks(submission(0, &"f0/a".parse().unwrap()));
+    apply(&mut state, 2_001, &command(submit)).unwrap();
+    let task = state.tasks_before(u64::MAX).next().unwrap();
+    let waits = |ahead_ms| {
+        let paused = Task { not_before: NOW.plus_ms(ahead_ms), ..task.clone() };
+        state.obstacle_of(&paused, NOW).is_some()
+    };
+    assert!(waits(600_000) && !waits(86_400_000));
+}

@@ -136,6 +136,7 @@ impl Histories {
         }
         let history = all.get(id).filter(|it| it.revision == report.revision);
         report.failing = history.and_then(History::failing).map(failing);
+        report.has_replied = Some(history.is_some_and(|it| it.outcomes.has_replied()));
         report.are_failures_new =
             history.and_then(|it| it.comparison.are_failures_new(it.is_failing()));
     }

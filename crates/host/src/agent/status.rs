@@ -100,6 +100,7 @@ impl Task {
             refused_hosts: Vec::new(),
             failing: None,
             are_failures_new: None,
+            has_replied: None,
             since_ms: 0,
         };
         self.node.observed.report(&self.id, observation);

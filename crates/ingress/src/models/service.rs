@@ -56,6 +56,8 @@ impl ModelEntryService for Entry {
         Ok(Response::new(ReadCountersResponse {
             problem,
             failing_routes,
+            failed_calls: self.failures.failed_calls(),
+            good_call_ages_ms: self.failures.good_call_ages_ms(),
             shutdown_dates: self.shutdowns.dates(),
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)

@@ -129,6 +129,7 @@ pub fn facts(report: &Observation) -> Facts<'_> {
         crash: exit.filter(|it| !it.is_for_repair).map(|it| it.why.as_str()),
         channels: report.channels.iter().map(channel).collect(),
         failing,
+        has_replied: report.has_replied,
         is_unresponsive: report.is_unresponsive,
         changed: Some(Timestamp(report.since_ms)),
         ..Facts::default()

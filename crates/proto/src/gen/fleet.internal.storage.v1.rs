@@ -1841,6 +1841,9 @@ pub struct Health {
     /// The kinds of agents that fail on the node. Since rules 12.
     #[prost(message, repeated, tag = "8")]
     pub bans: ::prost::alloc::vec::Vec<Ban>,
+    /// The present and the recent bans. Since rules 13.
+    #[prost(message, repeated, tag = "1310")]
+    pub ban_counts: ::prost::alloc::vec::Vec<BanCount>,
 }
 impl ::prost::Name for Health {
     const NAME: &'static str = "Health";
@@ -2383,6 +2386,18 @@ pub struct BotChannel {
     /// Sites that may show the web chat.
     #[prost(string, repeated, tag = "10")]
     pub origins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Since rules 13, like the following fields.
+    #[prost(string, tag = "11")]
+    pub title: ::prost::alloc::string::String,
+    /// As "#rrggbb".
+    #[prost(string, tag = "12")]
+    pub color: ::prost::alloc::string::String,
+    /// The first text of the web chat.
+    #[prost(string, tag = "13")]
+    pub greeting: ::prost::alloc::string::String,
+    /// Seconds after its last message at which a web chat is erased; 0 for never.
+    #[prost(uint64, tag = "14")]
+    pub forget_after_s: u64,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";
@@ -2520,6 +2535,9 @@ pub struct PlacementRecord {
     /// Number of the state that the leader has chosen; absent if it is unknown.
     #[prost(message, optional, tag = "1300")]
     pub home_number: ::core::option::Option<StateNumber>,
+    /// A failure on this node no longer counts against the move that brought the agent. Since rules 13.
+    #[prost(bool, tag = "1310")]
+    pub is_trial_over: bool,
     /// Node that an operator has chosen for the agent; absent for none.
     #[prost(uint64, optional, tag = "260")]
     pub chosen: ::core::option::Option<u64>,
@@ -2637,6 +2655,9 @@ pub struct AgentRecord {
     /// Its writes that are at risk, or lost. Since rules 12.
     #[prost(message, optional, tag = "1200")]
     pub writes: ::core::option::Option<Writes>,
+    /// Its failures, and the nodes that did not keep up with its HOME. Since rules 13.
+    #[prost(message, optional, tag = "1310")]
+    pub troubles: ::core::option::Option<Troubles>,
 }
 impl ::prost::Name for AgentRecord {
     const NAME: &'static str = "AgentRecord";
@@ -2822,7 +2843,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214, 1320"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2937,6 +2958,9 @@ pub mod event_record {
         /// The node is on probation. The value is the length, in milliseconds.
         #[prost(uint64, tag = "214")]
         Probation(u64),
+        /// Something has happened to the node's machine or daemon. Since rules 13.
+        #[prost(message, tag = "1320")]
+        NodeNews(super::NodeNews),
     }
 }
 impl ::prost::Name for EventRecord {
@@ -2947,6 +2971,42 @@ impl ::prost::Name for EventRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.EventRecord".into()
+    }
+}
+/// An event of a node that changes no other record.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeNews {
+    /// The kind of event.
+    #[prost(oneof = "node_news::What", tags = "1, 2, 3, 4")]
+    pub what: ::core::option::Option<node_news::What>,
+}
+/// Nested message and enum types in `NodeNews`.
+pub mod node_news {
+    /// The kind of event.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        /// The node has become the leader. The value is the term.
+        #[prost(uint64, tag = "1")]
+        Elected(u64),
+        /// Its daemon has started.
+        #[prost(bool, tag = "2")]
+        DaemonStarted(bool),
+        /// Its machine has booted again.
+        #[prost(bool, tag = "3")]
+        Rebooted(bool),
+        /// Its calendar has jumped ahead by this many milliseconds; negative if it has jumped back.
+        #[prost(sint64, tag = "4")]
+        ClockStepped(i64),
+    }
+}
+impl ::prost::Name for NodeNews {
+    const NAME: &'static str = "NodeNews";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NodeNews".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NodeNews".into()
     }
 }
 /// Details of a copy of HOME with which an agent continues.
@@ -4520,6 +4580,130 @@ impl ::prost::Name for Ban {
         "/fleet.internal.storage.v1.Ban".into()
     }
 }
+/// The number of bans that a node has had for one kind of agents.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BanCount {
+    /// The latest of these bans.
+    #[prost(message, optional, tag = "1")]
+    pub latest: ::core::option::Option<Ban>,
+    /// Their number.
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
+}
+impl ::prost::Name for BanCount {
+    const NAME: &'static str = "BanCount";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.BanCount".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.BanCount".into()
+    }
+}
+/// What the leader has learned about an agent and the nodes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Troubles {
+    /// The agent's present failure, or its recent moves because of one.
+    #[prost(message, optional, tag = "1")]
+    pub failure: ::core::option::Option<AgentFailure>,
+    /// The nodes that have not kept up with the agent's HOME.
+    #[prost(message, repeated, tag = "2")]
+    pub setbacks: ::prost::alloc::vec::Vec<KeeperSetback>,
+}
+impl ::prost::Name for Troubles {
+    const NAME: &'static str = "Troubles";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Troubles".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Troubles".into()
+    }
+}
+/// The failure of one definition of an agent, from node to node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentFailure {
+    /// Revision at which the agent got that definition.
+    #[prost(uint64, tag = "1")]
+    pub definition: u64,
+    /// The node on which the leader has last seen the agent.
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+    /// Beginning of the failure on that node, in milliseconds since 1970.
+    #[prost(uint64, optional, tag = "3")]
+    pub since_ms: ::core::option::Option<u64>,
+    /// 0 none, 1 a channel connects, 2 unready, 3 another failure, 4 failing messages.
+    #[prost(uint32, tag = "4")]
+    pub symptom: u32,
+    /// The agent's number of restarts if its messages kept failing, and none has had a reply since.
+    #[prost(uint64, optional, tag = "5")]
+    pub awaits_reply: ::core::option::Option<u64>,
+    /// Number of moves since the agent last served for long.
+    #[prost(uint32, tag = "6")]
+    pub moves: u32,
+    /// The moves after which the agent has not served yet.
+    #[prost(message, optional, tag = "7")]
+    pub search: ::core::option::Option<NodeSearch>,
+}
+impl ::prost::Name for AgentFailure {
+    const NAME: &'static str = "AgentFailure";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AgentFailure".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AgentFailure".into()
+    }
+}
+/// The search of a failing agent for a node on which it serves.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeSearch {
+    /// Beginning of the first failure, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub began_ms: u64,
+    /// The nodes that the agent has left.
+    #[prost(uint64, repeated, tag = "2")]
+    pub tried: ::prost::alloc::vec::Vec<u64>,
+    /// Those of them that get a ban if the agent serves elsewhere.
+    #[prost(uint64, repeated, tag = "3")]
+    pub blamed: ::prost::alloc::vec::Vec<u64>,
+    /// The first failure followed a move.
+    #[prost(bool, tag = "4")]
+    pub follows_move: bool,
+}
+impl ::prost::Name for NodeSearch {
+    const NAME: &'static str = "NodeSearch";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NodeSearch".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NodeSearch".into()
+    }
+}
+/// Makes a node the last choice for the HOME of an agent.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeeperSetback {
+    /// The node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// End of the setback, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+    /// Number of the node's setbacks for this agent.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+impl ::prost::Name for KeeperSetback {
+    const NAME: &'static str = "KeeperSetback";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.KeeperSetback".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.KeeperSetback".into()
+    }
+}
 /// The right of one manifest to write a fleet.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Claim {
@@ -4673,7 +4857,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1202, 1201, 1200, 1300, 1301, 1302, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1202, 1201, 1200, 1300, 1301, 1302, 1320, 1310, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -4880,6 +5064,12 @@ pub mod command {
         /// Since rules 13.
         #[prost(message, tag = "1302")]
         RevokeLease(super::RevokeLease),
+        /// Since rules 13.
+        #[prost(message, tag = "1320")]
+        RecordNews(super::RecordNews),
+        /// Since rules 13.
+        #[prost(message, tag = "1310")]
+        NoteTroubles(super::NoteTroubles),
         /// Begins the replacement of a HOME.
         #[prost(message, tag = "782")]
         ReplaceHome(super::ReplaceHome),
@@ -6259,6 +6449,26 @@ impl ::prost::Name for RecordOutage {
         "/fleet.internal.storage.v1.RecordOutage".into()
     }
 }
+/// Records an event of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordNews {
+    /// Number of the node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The event.
+    #[prost(message, optional, tag = "2")]
+    pub news: ::core::option::Option<NodeNews>,
+}
+impl ::prost::Name for RecordNews {
+    const NAME: &'static str = "RecordNews";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RecordNews".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RecordNews".into()
+    }
+}
 /// Stores values under a new key.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reseal {
@@ -6738,6 +6948,9 @@ pub struct SetBans {
     /// All its bans.
     #[prost(message, repeated, tag = "2")]
     pub bans: ::prost::alloc::vec::Vec<Ban>,
+    /// The numbers of its present and recent bans. Since rules 13.
+    #[prost(message, repeated, tag = "3")]
+    pub counts: ::prost::alloc::vec::Vec<BanCount>,
 }
 impl ::prost::Name for SetBans {
     const NAME: &'static str = "SetBans";
@@ -6747,6 +6960,52 @@ impl ::prost::Name for SetBans {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.SetBans".into()
+    }
+}
+/// Replaces the troubles of several agents.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteTroubles {
+    /// The notes.
+    #[prost(message, repeated, tag = "1")]
+    pub notes: ::prost::alloc::vec::Vec<note_troubles::Note>,
+}
+/// Nested message and enum types in `NoteTroubles`.
+pub mod note_troubles {
+    /// The leader's knowledge about one agent.
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Note {
+        /// The agent.
+        #[prost(message, optional, tag = "1")]
+        pub agent: ::core::option::Option<super::AgentRef>,
+        /// Its uid.
+        #[prost(uint32, tag = "2")]
+        pub uid: u32,
+        /// The generation whose trial is over.
+        #[prost(uint64, optional, tag = "3")]
+        pub passed: ::core::option::Option<u64>,
+        /// All its troubles.
+        #[prost(message, optional, tag = "4")]
+        pub troubles: ::core::option::Option<super::Troubles>,
+    }
+    impl ::prost::Name for Note {
+        const NAME: &'static str = "Note";
+        const PACKAGE: &'static str = "fleet.internal.storage.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.internal.storage.v1.NoteTroubles.Note".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.internal.storage.v1.NoteTroubles.Note".into()
+        }
+    }
+}
+impl ::prost::Name for NoteTroubles {
+    const NAME: &'static str = "NoteTroubles";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.NoteTroubles".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.NoteTroubles".into()
     }
 }
 /// Gives a manifest the right to write fleets.

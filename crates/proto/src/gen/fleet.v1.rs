@@ -2600,6 +2600,18 @@ pub struct BotChannel {
     /// Sites that may show the web chat, like "<https://shop.example",> at most 16.
     #[prost(string, repeated, tag = "10")]
     pub origins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Heading of the web chat, such as the shop's name: one line of at most 100 bytes.
+    #[prost(string, tag = "11")]
+    pub title: ::prost::alloc::string::String,
+    /// Colour of the web chat, like "#14609c". Empty for the default.
+    #[prost(string, tag = "12")]
+    pub color: ::prost::alloc::string::String,
+    /// Markdown with which the web chat begins: at most 1000 bytes. The model does not get it.
+    #[prost(string, tag = "13")]
+    pub greeting: ::prost::alloc::string::String,
+    /// Like `Bot.forget_after_s`, but only for the web chat. The shorter of both times applies.
+    #[prost(uint64, tag = "14")]
+    pub forget_after_s: u64,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";
@@ -5142,9 +5154,17 @@ pub struct ChannelDelivery {
     /// Number of conversations whose guests wait for a person.
     #[prost(uint32, tag = "10")]
     pub waiting_guests: u32,
-    /// Time at which the latest of these guests began to wait.
+    /// Time at which the latest of these guests began to wait. Leaves out guests who have only just
+    /// replied to their owner.
     #[prost(message, optional, tag = "11")]
     pub wait_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// A file of the gateway's inbox that is damaged, as a path below HOME. Empty if there is none.
+    #[prost(string, tag = "12")]
+    pub damaged_file: ::prost::alloc::string::String,
+    /// The gateway's words about a fault of the account that leaves the channel connected, such as a
+    /// missing payment method. Empty if it knows none.
+    #[prost(string, tag = "13")]
+    pub account_fault: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ChannelDelivery`.
 pub mod channel_delivery {
@@ -15466,6 +15486,10 @@ pub struct ConnectionStart {
     /// even if it listens already. Nodes of release 0.4.0 ignore the field.
     #[prost(bool, tag = "840")]
     pub refuse_starting: bool,
+    /// If true, `public_path` is refused with PATH_NOT_PUBLIC unless the agent is a bot with the
+    /// channel "web". Nodes of release 0.6.0 ignore the field.
+    #[prost(bool, tag = "841")]
+    pub needs_web_chat: bool,
 }
 impl ::prost::Name for ConnectionStart {
     const NAME: &'static str = "ConnectionStart";
@@ -20917,6 +20941,12 @@ pub struct ClusterStatus {
     /// The behaviours of release 0.3.0 that the cluster keeps.
     #[prost(message, optional, tag = "700")]
     pub compatibility: ::core::option::Option<Compatibility>,
+    /// Up to 20 moves that are due and have not begun. They are no problems.
+    #[prost(message, repeated, tag = "1320")]
+    pub waiting_moves: ::prost::alloc::vec::Vec<WaitingMove>,
+    /// Number of all such moves.
+    #[prost(uint32, tag = "1321")]
+    pub waiting_move_count: u32,
 }
 impl ::prost::Name for ClusterStatus {
     const NAME: &'static str = "ClusterStatus";
@@ -20926,6 +20956,30 @@ impl ::prost::Name for ClusterStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.ClusterStatus".into()
+    }
+}
+/// A move of an agent that has not begun. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct WaitingMove {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Reason why the agent should move, in words.
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    /// Reason for the wait, in words that follow the agent's name.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
+impl ::prost::Name for WaitingMove {
+    const NAME: &'static str = "WaitingMove";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.WaitingMove".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.WaitingMove".into()
     }
 }
 /// A problem that an operator should know about. The server sets all fields.
@@ -20955,7 +21009,8 @@ pub struct Problem {
     /// A complete command with which to begin. It changes nothing that cannot be undone.
     #[prost(string, tag = "213")]
     pub command: ::prost::alloc::string::String,
-    /// Time at which the present leader first saw the problem. Absent for a moment at first.
+    /// Time at which the problem began, if the cluster has stored that time. Otherwise the time at
+    /// which the present leader first saw the problem. Absent for a moment at first.
     #[prost(message, optional, tag = "214")]
     pub start_time: ::core::option::Option<::prost_types::Timestamp>,
     /// Time of the latest failure, for a problem that counts failed tasks. Absent for other problems.
@@ -20965,9 +21020,34 @@ pub struct Problem {
     /// ANSWERS_UNCOPIED is only a risk, which ends when a keeper has caught up.
     #[prost(bool, tag = "1300")]
     pub is_loss: bool,
+    /// The problem from which this one follows, and which has no cause itself. Absent if the leader
+    /// knows of no such problem. A shortened list may lack that problem.
+    #[prost(message, optional, tag = "1320")]
+    pub cause: ::core::option::Option<problem::Cause>,
 }
 /// Nested message and enum types in `Problem`.
 pub mod problem {
+    /// Identifies the problem from which another one follows.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+    pub struct Cause {
+        /// Its `reason`.
+        #[prost(string, tag = "1")]
+        pub reason: ::prost::alloc::string::String,
+        /// Its `subject`.
+        #[prost(string, tag = "2")]
+        pub subject: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Cause {
+        const NAME: &'static str = "Cause";
+        const PACKAGE: &'static str = "fleet.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.v1.Problem.Cause".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.v1.Problem.Cause".into()
+        }
+    }
     /// Urgency of a problem.
     #[derive(
         Clone,
@@ -22146,6 +22226,9 @@ pub struct Conversation {
     /// The bot's words on why it has called a person; empty for a guest who waits in a takeover.
     #[prost(string, tag = "11")]
     pub wait_reason: ::prost::alloc::string::String,
+    /// Mail address or phone number that a visitor of the web chat has left. Nobody has verified it.
+    #[prost(string, tag = "12")]
+    pub guest_address: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Conversation {
     const NAME: &'static str = "Conversation";
@@ -22173,7 +22256,7 @@ pub struct ConversationMessage {
     /// Tools that the bot called with this message.
     #[prost(message, repeated, tag = "4")]
     pub tool_calls: ::prost::alloc::vec::Vec<ConversationToolCall>,
-    /// Set if the chat service has not taken an owner's answer.
+    /// Set if the chat service has not taken an answer.
     #[prost(enumeration = "conversation_message::Undelivered", tag = "5")]
     pub undelivered: i32,
     /// Set for a text of the bot that is no answer of its model.
@@ -22297,7 +22380,7 @@ pub mod conversation_message {
     )]
     #[repr(i32)]
     pub enum Undelivered {
-        /// The service has taken the answer, or the message is not an owner's.
+        /// The service has taken the answer, or the message is a guest's.
         Unspecified = 0,
         /// The bot still tries to send the answer.
         Waiting = 1,
@@ -24760,6 +24843,7 @@ pub struct Event {
     /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
     /// CONDITION_BEGAN, CONDITION_ENDED, NODE_PROBATION,
+    /// LEADER_ELECTED, DAEMON_STARTED, NODE_REBOOTED, CLOCK_STEPPED,
     /// FLEET_PURGED, ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,

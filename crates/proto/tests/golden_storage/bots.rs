@@ -68,6 +68,21 @@ pub fn embedding() -> Operation {
     Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
 }
 
+/// Creates a bot whose web chat has the settings of rules 13.
+pub fn greeting() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    let channel = BotChannel {
+        title: "Cedar Café".into(),
+        color: "#14609c".into(),
+        greeting: "Hello".into(),
+        forget_after_s: 86_400,
+        ..BotChannel::default()
+    };
+    draft.spec.bot.as_mut().unwrap().channels = vec![("web".into(), channel)];
+    let admission = Admission::Unchecked;
+    Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
+}
+
 /// Creates a bot with tools and tests.
 pub fn supporting() -> Operation {
     let mut draft = draft(Audience::Everyone);

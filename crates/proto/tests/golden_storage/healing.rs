@@ -30,6 +30,7 @@ fn health(phase: Phase, standing: Standing) -> Health {
         standing,
         absent_since: Some(Timestamp(10)),
         bans: Vec::new(),
+        ban_counts: Vec::new(),
     }
 }
 

@@ -1,14 +1,17 @@
 //! Examples of apply rules 12: uncopied and lost writes, bans, and tries of parked agents.
-//! The claims with parts and the lists of keepers are of rules 13.
+//! The claims with parts, the lists of keepers and the troubles are of rules 13.
 
 use fleet_core::{
     Cause, ConfirmStopped, EvictAgents, HomePlan, HomeSource, MovePolicy, Operation as Op,
     PlaceAgents, Record, SetMovePolicy,
     commands::{
-        ClaimFleets, NewList, NewerState, NoteNewerStates, NoteWrites, RevokeLease, SetBans,
-        SetCompatibility, SetCopyLists, WantedClaim, WritesNote,
+        ClaimFleets, NewList, NewerState, NoteNewerStates, NoteTroubles, NoteWrites, RecordNews,
+        RevokeLease, SetBans, SetCompatibility, SetCopyLists, TroubleNote, WantedClaim, WritesNote,
     },
-    model::{AgentKind, Ban, Bounds, Claim, ClaimedPart, CopyList, Tenancy, Writes},
+    model::{
+        AgentKind, Ban, BanCount, Bounds, Claim, ClaimedPart, CopyList, Failure, KeeperSetback,
+        NodeNews, Search, Symptom, Tenancy, Troubles, Writes,
+    },
 };
 use fleet_types::{Epoch, Generation, NodeId, Revision, StateNumber, Timestamp};
 
@@ -57,6 +60,41 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         .chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
         .chain(records_with_lists(StateNumber::default()))
         .chain(records_with_lists(NUMBER).filter(|it| matches!(it, Record::Agent(_))))
+        .chain(records_with_troubles())
+}
+
+fn ban_counts() -> Vec<BanCount> {
+    bans().into_iter().map(|latest| BanCount { latest, count: 2 }).collect()
+}
+
+fn troubles() -> Troubles {
+    let tried = vec![NodeId(5), NodeId(6)];
+    let search = Search { began: Timestamp(7), tried, blamed: vec![NodeId(6)], follows_move: true };
+    let failure = Failure {
+        definition: Revision(4),
+        node: NodeId(7),
+        since: Some(Timestamp(8)),
+        symptom: Symptom::Messages,
+        awaits_reply: Some(0),
+        moves: 2,
+        search: Some(search),
+    };
+    let setback = KeeperSetback { node: NodeId(6), until: Timestamp(9), count: 3 };
+    Troubles { failure: Some(failure), setbacks: vec![setback] }
+}
+
+fn records_with_troubles() -> impl Iterator<Item = Record> {
+    super::records().into_iter().filter_map(|mut record| {
+        match &mut record {
+            Record::Node(node) => node.health.ban_counts = ban_counts(),
+            Record::Agent(agent) => {
+                agent.troubles = Some(troubles().into());
+                agent.placement.iter_mut().for_each(|it| it.is_trial_over = true);
+            }
+            _ => return None,
+        }
+        Some(record)
+    })
 }
 
 const NUMBER: StateNumber = StateNumber { generation: 3, epoch: 2, round: 38 };
@@ -89,7 +127,7 @@ fn records_with_lists(chosen: StateNumber) -> impl Iterator<Item = Record> {
     })
 }
 
-pub fn operations() -> Vec<Op> {
+fn operations_on_writes() -> Vec<Op> {
     let note = |note| Op::NoteWrites(NoteWrites { agents: vec![(agent(), Generation(3))], note });
     let homes = HomePlan { losses: [agent()].into(), ..HomePlan::default() };
     let source = HomeSource { node: NodeId(6), behind_ms: 0, number: NUMBER };
@@ -103,7 +141,7 @@ pub fn operations() -> Vec<Op> {
         note(WritesNote::Uncopied),
         note(WritesNote::Copied),
         note(WritesNote::Dismissed),
-        Op::SetBans(SetBans { node: NodeId(5), bans: bans() }),
+        Op::SetBans(SetBans { node: NodeId(5), bans: bans(), counts: Vec::new() }),
         Op::SetMovePolicy(SetMovePolicy {
             policy: MovePolicy { retries_parked: true, ..MovePolicy::default() },
         }),
@@ -150,4 +188,20 @@ pub fn operations() -> Vec<Op> {
             home_number: NUMBER,
         }),
     ]
+}
+
+pub fn operations() -> Vec<Op> {
+    let passed = Some(Generation(3));
+    let note = TroubleNote { agent: agent(), uid: 9, passed, troubles: troubles() };
+    let with_troubles = [
+        Op::NoteTroubles(NoteTroubles { notes: vec![note] }),
+        Op::SetBans(SetBans { node: NodeId(5), bans: Vec::new(), counts: ban_counts() }),
+    ];
+    let news = [
+        NodeNews::Elected { term: 4 },
+        NodeNews::DaemonStarted,
+        NodeNews::ClockStepped { by_ms: -60_000 },
+    ];
+    let news = news.map(|news| Op::RecordNews(RecordNews { node: NodeId(5), news }));
+    operations_on_writes().into_iter().chain(with_troubles).chain(news).collect()
 }

@@ -1,11 +1,20 @@
 //! Failing agents move, but only a few. The random worlds show that they end up serving.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use fleet_proto::v1::{Role, UncordonNodeRequest, node_service_client::NodeServiceClient};
+use fleet_proto::v1::{
+    GrantRole, Role, UncordonNodeRequest, agent_condition::Reason,
+    node_service_client::NodeServiceClient,
+};
 use fleet_runtime::Config;
-use fleet_testbed::{Defect, Testbed, agent_request, run_with};
+use fleet_testbed::{Defect, Testbed, agent_request, run_with, within};
+use serde_json::json;
 use tokio::time::sleep;
+
+use crate::{
+    condition::wait_for,
+    http_api::{chat, program},
+};
 
 const AGENTS: [&str; 10] = ["f/a", "f/b", "f/c", "f/d", "f/e", "f/f", "f/g", "f/h", "f/i", "f/j"];
 
@@ -83,5 +92,52 @@ fn an_outage_of_a_service_moves_three_agents_and_blames_no_node() {
         sleep(Duration::from_secs(60)).await;
         assert_eq!(count_moved(bed).await, 3);
         assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+    });
+}
+
+async fn has_moved(bed: &Testbed, agent: &str) -> Option<()> {
+    bed.get_agent(agent).await.former_placement.map(drop)
+}
+
+#[test]
+fn an_agent_whose_messages_fail_moves_and_only_its_reply_blames_the_node() {
+    run_with(impatient, async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        let first = bed.create_agent("f/a").await;
+        let app = program(bed, "app", GrantRole::Caller, "f").await;
+        wait_for(bed, "f/a", Reason::Serving).await;
+        for number in 0..3 {
+            chat(&app, "f/a", &format!("{number} fail"), json!({})).await.json(502);
+        }
+        within(20, "the move", async || has_moved(bed, "f/a").await).await;
+        sleep(Duration::from_secs(40)).await;
+        let problem = bed.problem("AGENT_MESSAGES_FAILING").await.unwrap();
+        assert!(problem.message.ends_with("it has not replied since"), "{problem:?}");
+        assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+
+        chat(&app, "f/a", "hello", json!({})).await.json(200);
+        let blame = within(10, "the ban", async || bed.problem("NODE_FAILS_AGENTS").await).await;
+        assert_eq!(blame.subject, bed.node(first).name());
+        assert_eq!(bed.problem("AGENT_MESSAGES_FAILING").await, None);
+    });
+}
+
+#[test]
+fn a_failing_agent_moves_although_no_leader_lasts_as_long_as_its_wait() {
+    run_with(impatient, async |bed| {
+        bed.join_with(Role::Voter, impatient).await;
+        bed.join_with(Role::Voter, impatient).await;
+        bed.create_fleet("f").await;
+        (1..=3).for_each(|node| bed.set_defect("f/a", node, Defect::Channel));
+        bed.create_agent("f/a").await;
+        let rafts = [1, 2, 3].map(|number| bed.node(number).key_replacement().raft.clone());
+        for _ in 0..3 {
+            sleep(Duration::from_secs(7)).await;
+            let leader = rafts.iter().find(|it| it.status().is_leader).unwrap();
+            leader.transfer_leadership_avoiding(&BTreeSet::new(), Duration::from_secs(2)).await;
+        }
+        assert!(rafts[0].status().term >= 3);
+        assert_eq!(has_moved(bed, "f/a").await, Some(()));
     });
 }

@@ -5,25 +5,23 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Mutex,
     time::Duration,
 };
 
 use fleet_core::{
-    Agent, EvictAgents, State,
+    Agent, State,
     scheduler::{
         interruption::Work,
-        rebalance::{self, Arriving, Progress},
+        moves::Plan,
+        rebalance::{self, Progress},
         relocation::Service,
     },
 };
 use fleet_types::{AgentId, NodeId};
 use tokio::time::Instant;
 
-use super::relocation::service;
+use super::{relocation::service, requests::Delay};
 use crate::leader::Leader;
 
 /// Time for which a working agent is left alone.
@@ -40,13 +38,9 @@ const SETTLING: Duration = Duration::from_secs(25);
 /// Use of the processor from which on an agent works, in thousandths of a core.
 const WORKING_CPU_MILLIS: u32 = 100;
 
-/// The reasons why the balance waits, which other tasks set or show.
+/// The reason why the balance waits, which `status` shows.
 #[derive(Default)]
 pub struct Hindrances {
-    /// True while a moved agent fails, so that no further agent follows it.
-    pub(in crate::leader) is_held: AtomicBool,
-    /// The uids of the agents that have recently left a node on which they failed.
-    pub(in crate::leader) spared: Mutex<BTreeSet<u32>>,
     /// The last time at which only working agents could have evened out the nodes.
     uneven: Mutex<Option<Instant>>,
 }
@@ -71,7 +65,8 @@ fn works_inside(leader: &Leader, agent: &Agent) -> bool {
 /// The next step for an agent that the plan would move.
 enum Verdict {
     Move,
-    Wait,
+    AwaitCopy,
+    AwaitAnswer,
     Skip(Duration),
 }
 
@@ -104,36 +99,33 @@ impl Balance {
         quiet.min(self.last_move.elapsed()) >= SETTLING && !self.skipped.values().any(is_due)
     }
 
-    /// Returns the moves that may begin now. The command is empty while all planned moves wait.
-    pub(in crate::leader) fn pass(
-        &mut self,
-        leader: &Leader,
-        state: &State,
-        arriving: &Arriving,
-        homes_follow: bool,
-    ) -> Option<EvictAgents> {
+    /// Returns what the planner needs for a turn of the balance; none if no turn is due.
+    pub(super) fn progress(&mut self, state: &State, is_moving: bool) -> Option<Progress> {
         let now = Instant::now();
-        let is_held = leader.observed.balance.is_held.load(Relaxed);
-        let is_moving = is_held || !arriving.is_empty() || state.on_the_move().next().is_some();
         if is_moving {
             self.last_move = now;
         }
-        if is_held || now < self.next_plan || !state.placement_policy().rebalance {
+        if now < self.next_plan || !state.placement_policy().rebalance {
             return None;
         }
         self.skipped.retain(|_, until| now < *until);
-        let skipped = self.skipped.keys().cloned().collect();
-        let progress = Progress { skipped, has_begun: self.has_begun };
-        let mut planned = rebalance::automatic(state, arriving, &progress);
-        let evictions = || planned.iter().flat_map(|evict| &evict.agents);
-        self.copying.retain(|id| evictions().any(|it| it.agent == *id));
-        if let Some(evict) = planned.as_mut().filter(|_| homes_follow) {
-            evict.agents.retain(|eviction| {
-                let agent = state.agent(&eviction.agent).zip(eviction.to);
-                agent.is_some_and(|(agent, to)| self.may_move(leader, state, agent, to))
-            });
-        }
-        if planned.is_none() && !is_moving {
+        Some(Progress {
+            skipped: self.skipped.keys().cloned().collect(),
+            has_begun: self.has_begun,
+        })
+    }
+
+    /// Takes a plan in which the balance has had its turn.
+    pub(super) fn note_plan(
+        &mut self,
+        leader: &Leader,
+        state: &State,
+        plan: &Plan,
+        is_moving: bool,
+    ) {
+        let now = Instant::now();
+        self.copying.retain(|id| plan.moves.iter().any(|(_, it)| it.agent == *id));
+        if plan.moves.is_empty() && !is_moving {
             let is_uneven = self.skipped.values().any(|until| *until <= now + BUSY_PAUSE)
                 && !rebalance::moves(state, 1).is_empty();
             *leader.observed.balance.uneven.lock().expect("no holder panics") =
@@ -141,23 +133,30 @@ impl Balance {
             self.has_begun = false;
             self.next_plan = now + PLAN_PAUSE;
         }
-        if self.last_move.elapsed() >= COPIES_AFTER {
+        if self.copying.is_empty() && self.last_move.elapsed() >= COPIES_AFTER {
             leader.copies.allow_spreading();
         }
-        planned
     }
 
-    fn may_move(&mut self, leader: &Leader, state: &State, agent: &Agent, to: NodeId) -> bool {
+    /// Orders the copy for a move, and returns why the move cannot begin yet.
+    pub(super) fn prepare(
+        &mut self,
+        leader: &Leader,
+        state: &State,
+        agent: &Agent,
+        to: NodeId,
+    ) -> Option<Delay> {
         match self.judge(leader, state, agent, to) {
             Verdict::Move => {
                 self.has_begun = true;
                 self.last_move = Instant::now();
-                true
+                None
             }
-            Verdict::Wait => false,
+            Verdict::AwaitCopy => Some(Delay::Copy(to)),
+            Verdict::AwaitAnswer => Some(Delay::Work("moves only if it is idle".into())),
             Verdict::Skip(pause) => {
                 self.skipped.insert(agent.id.clone(), Instant::now() + pause);
-                false
+                Some(Delay::Work("stays for now, and another agent may move in its place".into()))
             }
         }
     }
@@ -169,16 +168,14 @@ impl Balance {
         {
             return Verdict::Skip(BUSY_PAUSE);
         }
-        let is_spared =
-            leader.observed.balance.spared.lock().expect("no holder panics").contains(&agent.uid);
-        if is_spared || leader.copies.doubtful_nodes(state, agent).contains(&to) {
+        if leader.copies.doubtful_nodes(state, agent).contains(&to) {
             return Verdict::Skip(FAILED_PAUSE);
         }
         let is_copying = self.copying.contains(&agent.id);
-        if is_copying && !leader.copies.is_ready(agent, to) {
+        if is_copying && !leader.copies.ask_for_copy(agent, to) {
             self.last_move = Instant::now();
             let is_coming = leader.copies.is_coming(agent, to);
-            return if is_coming { Verdict::Wait } else { Verdict::Skip(FAILED_PAUSE) };
+            return if is_coming { Verdict::AwaitCopy } else { Verdict::Skip(FAILED_PAUSE) };
         }
         match leader.observed.turns.ask_for_work(state, agent) {
             Some(Work::Idle) if is_copying => Verdict::Move,
@@ -187,7 +184,7 @@ impl Balance {
                 self.judge(leader, state, agent, to)
             }
             Some(_) => Verdict::Skip(BUSY_PAUSE),
-            None => Verdict::Wait,
+            None => Verdict::AwaitAnswer,
         }
     }
 }

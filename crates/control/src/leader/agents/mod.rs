@@ -2,12 +2,13 @@
 //!
 //! - `placing.rs` places waiting agents.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
-//! - `evictions.rs` asks agents to leave their nodes, for drains and balance. `balance.rs` finds
-//!   the idle agents for the latter.
-//! - `relocation.rs` lets failing agents try other nodes.
+//! - `moves.rs` is the one loop that asks agents to leave their nodes. `balance.rs` finds the idle
+//!   agents for the balance.
+//! - `relocation.rs` follows failing agents, and asks for their moves through `requests.rs`.
 
 pub(super) mod balance;
-pub(super) mod evictions;
 pub(super) mod hosts;
+pub(super) mod moves;
 pub(super) mod placing;
 pub(super) mod relocation;
+pub(super) mod requests;

@@ -1,10 +1,11 @@
-//! Moves agents that fail on their nodes. [`fleet_core::scheduler::relocation`] decides.
+//! Follows the agents that fail on their nodes. [`fleet_core::scheduler::relocation`] decides.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::time::Duration;
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, Operation, State,
-    rules::RULES_OF_OUTCOMES,
+    Agent, Operation, State,
+    commands::NoteTroubles,
+    rules::{RULES_OF_OUTCOMES, RULES_OF_TROUBLES},
     scheduler::{
         condition::Reason,
         relocation::{self, Decisions, Facts, Relocation, Service},
@@ -29,6 +30,9 @@ pub(in crate::leader) fn service(leader: &Leader, state: &State, agent: &Agent) 
     {
         return Service::LacksHome(source);
     }
+    if condition.has(Reason::ModelFailing) && leader.meters.refusals.concern(agent) {
+        return Service::IsRefused;
+    }
     let is_curable = condition.has(Reason::Parked)
         && leader.observed.report_on(agent, |it| it.is_curable) == Some(true);
     Service::of(&condition, is_curable && state.retries_parked())
@@ -39,30 +43,21 @@ fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisi
         now: clock::now(),
         steady_ms: clock::raw_ms(),
         failing_ms: leader.timers.failing_after_ms,
-        silent: &leader.leases.suspected_lost(state, &leader.timing),
+        is_stored: leader.raft.rules() >= RULES_OF_TROUBLES,
         service: &|agent| service(leader, state, agent),
-        doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
+        setbacks: &leader.copies.ways().setbacks,
     };
     let mut decisions = relocation.pass(state, &facts);
     // The keeper has kept the sound version of each damaged file.
     let damaged = leader.copies.with_damaged_homes(state).into_iter();
-    decisions.evictions.extend(
+    decisions.failures.requests.extend(
         damaged.filter_map(|it| relocation::to_keeper(state, it, leader.copies.keeper(it)?)),
     );
-    decisions.is_waiting |= !decisions.evictions.is_empty();
-    decisions.evictions.retain(|eviction| {
-        let planned = state.agent(&eviction.agent).zip(eviction.to);
-        // A node that never got the HOME has nothing to copy.
-        planned.is_some_and(|(agent, to)| {
-            leader.copies.awaited_source(agent).is_some() || leader.copies.is_ready(agent, to)
-        })
-    });
-    decisions.evictions.truncate(EVICTIONS_MAX);
     decisions
 }
 
 pub(in crate::leader) const RHYTHM: Rhythm =
-    Rhythm::new("moves of failing agents", &[Topic::Nodes, Topic::Reports, Topic::Homes])
+    Rhythm::new("failures of agents", &[Topic::Nodes, Topic::Reports, Topic::Homes])
         .with_pause(PAUSE)
         .stretched(100, Duration::MAX);
 
@@ -74,23 +69,19 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         if leader.raft.rules() < RULES_OF_OUTCOMES {
             continue;
         }
-        let Decisions { evictions, bans, holds_balance, spared, is_waiting } =
+        let Decisions { bans, notes, failures, is_waiting } =
             leader.raft.read(|state| decide(&leader, state, &mut relocation));
-        *leader.observed.balance.spared.lock().expect("no holder panics") = spared;
-        let mut operations: Vec<Operation> = bans.into_iter().map(Operation::SetBans).collect();
-        if !evictions.is_empty() {
-            tracing::warn!(agents = evictions.len(), "failing agents try other nodes");
-            operations.push(Operation::EvictAgents(EvictAgents {
-                agents: evictions,
-                cause: Cause::Failure,
-            }));
-        }
-        for operation in operations {
+        let notes = notes.chunks(EVICTIONS_MAX).map(|it| NoteTroubles { notes: it.to_vec() });
+        let bans = bans.into_iter().map(Operation::SetBans);
+        for operation in bans.chain(notes.map(Operation::NoteTroubles)) {
             if let Err(status) = duty.wait(leader.proposer.submit(operation)).await {
                 duty.fail(fleet_client::cause(&status));
             }
         }
-        leader.observed.balance.is_held.store(holds_balance, Relaxed);
+        if leader.observed.moves.requests().failures != failures {
+            leader.observed.moves.requests().failures = failures;
+            leader.driver.wake(&[Topic::Requests]);
+        }
         next = Next::poll_if(is_waiting, PAUSE);
     }
 }

@@ -1,6 +1,6 @@
 //! Records the conditions of nodes, and takes the agents and the lead away from sick nodes.
 //!
-//! [`fleet_core::scheduler::healing`] decides. This task evicts agents, or revokes a lease, after
+//! [`fleet_core::scheduler::healing`] decides. This task asks for moves, or revokes a lease, after
 //! which `fencing.rs` fences the node like any silent node.
 
 use std::{
@@ -10,11 +10,11 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, Node, NodeStatus, Operation, Role, State,
+    Agent, Node, NodeStatus, Operation, Role, State,
     commands::RevokeLease,
     model::BotChannel,
     rules::RULES_OF_HEALING,
-    scheduler::healing::{self, Facts, Pending, Remedy, Signs, Waits},
+    scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
 };
 use fleet_definition::config_merge;
 use fleet_runtime::clock;
@@ -115,21 +115,21 @@ fn remedies(
         leader: leader.raft.id(),
         lease_end: clock::now().plus_ms(COMMIT_MAX.as_secs() * 1_000 + leader.timing.lease_ms),
         acknowledges_directly: &|agent| acknowledges_directly(leader, state, agent),
-        doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
     };
-    healing::plan(state, &facts)
+    let mut remedies: BTreeMap<NodeId, Remedy> = healing::plan(state, &facts);
+    for remedy in remedies.values_mut().filter(|it| it.hindrance.is_none()) {
+        let homeless = leader.observed.moves.without_room(&remedy.requests);
+        remedy.hindrance = homeless.map(Hindrance::NoRoom);
+    }
+    remedies
 }
 
-/// Returns the evictions whose copies are current. They do not wait until the agents are idle,
-/// because work on a sick node fails or hangs.
-fn due_evictions(leader: &Leader, state: &State, remedy: &Remedy) -> Option<Operation> {
-    let mut agents = remedy.evictions.clone();
-    agents.retain(|eviction| {
-        let planned = state.agent(&eviction.agent).zip(eviction.to);
-        planned.is_some_and(|(agent, to)| leader.copies.is_ready(agent, to))
-    });
-    let is_due = !agents.is_empty();
-    is_due.then_some(Operation::EvictAgents(EvictAgents { agents, cause: Cause::SickNode }))
+fn ask_for_moves(leader: &Leader, remedies: &BTreeMap<NodeId, Remedy>) {
+    let sick: Vec<_> = remedies.values().flat_map(|it| it.requests.clone()).collect();
+    if leader.observed.moves.requests().sick != sick {
+        leader.observed.moves.requests().sick = sick;
+        leader.driver.wake(&[Topic::Requests]);
+    }
 }
 
 /// The decisions of one pass.
@@ -153,8 +153,8 @@ fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
         let node: &Node = state.nodes().get(id).filter(|node| !node.is_revoked)?;
         Some(Operation::RevokeLease(RevokeLease { node: node.id, epoch: node.epoch }))
     });
-    let evictions = remedies.values().filter_map(|remedy| due_evictions(leader, state, remedy));
-    let operations = diagnosis.changes.into_iter().map(Operation::SetHealth).chain(evictions);
+    ask_for_moves(leader, &remedies);
+    let operations = diagnosis.changes.into_iter().map(Operation::SetHealth);
     let operations = operations.chain(revocations).collect();
     let is_waiting = !remedies.is_empty()
         || pending.awaits_time(state)
@@ -196,7 +196,7 @@ async fn commit(leader: &Leader, operation: Operation) -> Result<(), String> {
         Operation::RevokeLease(it) => {
             tracing::warn!(node.id = it.node.0, "revoking the lease of a sick node")
         }
-        _ => tracing::warn!("asking agents to leave a sick node"),
+        _ => {}
     }
     let result = timeout(COMMIT_MAX, leader.proposer.submit(operation)).await;
     let result = result.map_err(|_| format!("no commit within {COMMIT_MAX:?}"))?;

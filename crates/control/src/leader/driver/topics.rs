@@ -46,6 +46,8 @@ pub enum Topic {
     Homes,
     /// A measurement that may show a sick node.
     Signs,
+    /// The requests for moves.
+    Requests,
 }
 
 impl Topic {

@@ -6,5 +6,6 @@
 
 pub(super) mod ledger;
 pub(super) mod purges;
+mod refusals;
 pub mod trials;
 pub(super) mod usage;

@@ -53,6 +53,8 @@ pub struct Meters {
     version: AtomicU64,
     /// The latest trial calls to the models of bots.
     pub trials: super::trials::Results,
+    /// The models that fail from one node, and answer another.
+    pub(in crate::leader) refusals: super::refusals::Refusals,
     /// The most that the open calls of each node may still use.
     reserved: Mutex<BTreeMap<NodeId, Reservations>>,
     /// Reasons why the entries of nodes with routes do not work.
@@ -185,6 +187,11 @@ impl Meters {
             is_needed && reports.contains_key(&key)
                 || reports.contains_key(&format!("{key}/{}", agent.id.agent))
         })
+    }
+
+    /// Returns a node from which a route works that fails from `node`. `route` is `fleet/route`.
+    pub fn works_elsewhere(&self, node: NodeId, route: &str) -> Option<NodeId> {
+        self.refusals.witness(node, &format!("{route}/"))
     }
 
     /// Returns why the entries of nodes do not work.

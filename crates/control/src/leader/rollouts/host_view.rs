@@ -136,7 +136,7 @@ impl Hosts for HostView<'_> {
     }
 
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool {
-        self.copies.is_ready(agent, to) || !self.copies.is_coming(agent, to)
+        self.copies.ask_for_copy(agent, to) || !self.copies.is_coming(agent, to)
     }
 
     fn awaited_work(&self, agent: &Agent, change: &Rollout) -> Option<String> {

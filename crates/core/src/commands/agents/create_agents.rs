@@ -119,6 +119,7 @@ pub(crate) fn make(
             pending: None,
             evidence: Evidence::First,
             streak: None,
+            troubles: None,
             writes: (rules >= RULES_OF_COPY_LISTS)
                 .then(|| Writes { list: Some(CopyList::default()), ..Writes::NONE }.into()),
             former: home.as_ref().map(|home| (home.node, Generation(0))),

@@ -11,6 +11,7 @@ pub(crate) mod delete_agent;
 pub(crate) mod delete_agents;
 pub(crate) mod delete_fleet;
 pub(crate) mod evict_agents;
+pub(super) mod note_troubles;
 pub(crate) mod place_agents;
 pub(crate) mod quarantine_ports;
 pub(crate) mod release_ports;

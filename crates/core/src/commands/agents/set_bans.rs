@@ -6,9 +6,9 @@ use fleet_types::NodeId;
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::Ban,
+    model::{Ban, BanCount},
     rejection::Rejection,
-    rules::RULES_OF_OUTCOMES,
+    rules::{RULES_OF_OUTCOMES, RULES_OF_TROUBLES, needed_if},
     state::State,
 };
 
@@ -19,16 +19,19 @@ pub struct SetBans {
     pub node: NodeId,
     /// All its bans.
     pub bans: Vec<Ban>,
+    /// The numbers of its present and recent bans.
+    pub counts: Vec<BanCount>,
 }
 
 impl Apply for SetBans {
     fn min_rules(&self) -> u32 {
-        RULES_OF_OUTCOMES
+        RULES_OF_OUTCOMES.max(needed_if(!self.counts.is_empty(), RULES_OF_TROUBLES))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_node(self.node)?.clone();
         node.health.bans.clone_from(&self.bans);
+        node.health.ban_counts.clone_from(&self.counts);
         node.revision = context.revision;
         state.put_node(node);
         Ok(Outcome::Done(context.revision))

@@ -42,7 +42,8 @@ impl Apply for SetHealth {
         for event in events(&node.health, &self.health) {
             state.record_event(context.now(), Some(self.node), None, event);
         }
-        node.health = Health { bans: node.health.bans, ..self.health.clone() };
+        let Health { bans, ban_counts, .. } = node.health;
+        node.health = Health { bans, ban_counts, ..self.health.clone() };
         node.revision = context.revision;
         state.put_node(node);
         Ok(Outcome::Done(context.revision))

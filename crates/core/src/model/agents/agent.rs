@@ -273,6 +273,8 @@ pub struct Placement {
     pub home_lost: Timestamp,
     /// Node that an operator has chosen: this node, or the next node during the move.
     pub chosen: Option<NodeId>,
+    /// Set once a failure on this node no longer counts against the move that brought the agent.
+    pub is_trial_over: bool,
 }
 
 impl Placement {
@@ -301,6 +303,7 @@ impl Placement {
             expects_home: false,
             home_number: StateNumber::default(),
             chosen: None,
+            is_trial_over: false,
             home_lost,
         }
     }
@@ -405,6 +408,8 @@ pub struct Agent {
     pub streak: Option<Box<crate::model::Streak>>,
     /// The record of its writes; none for the default.
     pub writes: Option<Box<crate::model::Writes>>,
+    /// Its failures, and the nodes that did not keep up with its HOME; none for the default.
+    pub troubles: Option<Box<crate::model::Troubles>>,
 }
 
 impl Agent {

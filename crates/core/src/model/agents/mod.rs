@@ -3,3 +3,4 @@
 pub(super) mod agent;
 pub(super) mod fleet;
 pub(super) mod setup;
+pub(super) mod troubles;

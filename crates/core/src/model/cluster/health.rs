@@ -92,6 +92,15 @@ pub struct Ban {
     pub until: Timestamp,
 }
 
+/// The number of bans that a node has had for one kind, which decides the length of the next ban.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BanCount {
+    /// The latest of these bans.
+    pub latest: Ban,
+    /// Their number.
+    pub count: u32,
+}
+
 /// Stage of a node between two failures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
@@ -137,6 +146,8 @@ pub struct Health {
     pub absent_since: Option<Timestamp>,
     /// The kinds of agents that fail on the node.
     pub bans: Vec<Ban>,
+    /// The present and the recent bans.
+    pub ban_counts: Vec<BanCount>,
 }
 
 impl Health {

@@ -6,7 +6,9 @@ use fleet_types::{RouteName, SecretName};
 
 use crate::{
     model::AgentSpec,
-    rules::{RULES_OF_BOTS, RULES_OF_EMBEDDINGS, RULES_OF_GUESTS, RULES_OF_SUPPORT},
+    rules::{
+        RULES_OF_BOTS, RULES_OF_EMBEDDINGS, RULES_OF_GUESTS, RULES_OF_SUPPORT, RULES_OF_WEB_CHATS,
+    },
 };
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
@@ -107,6 +109,14 @@ pub struct BotChannel {
     pub verify_token: Option<SecretName>,
     /// Sites that may show the web chat, sorted.
     pub origins: Vec<String>,
+    /// Heading of the web chat, or empty.
+    pub title: String,
+    /// Colour of the web chat as `#rrggbb`, or empty.
+    pub color: String,
+    /// First text of the web chat, or empty.
+    pub greeting: String,
+    /// Seconds after its last message at which a web chat is erased; 0 for never.
+    pub forget_after_s: u64,
 }
 
 impl Bot {
@@ -114,6 +124,12 @@ impl Bot {
     pub fn min_rules(&self) -> u32 {
         if !self.embeddings.is_empty() {
             return RULES_OF_EMBEDDINGS;
+        }
+        if self.channels.iter().any(|(_, it)| {
+            it.forget_after_s > 0
+                || [&it.title, &it.color, &it.greeting].iter().any(|it| !it.is_empty())
+        }) {
+            return RULES_OF_WEB_CHATS;
         }
         let is_new = |(name, it): &(String, BotChannel)| {
             name == "web"

@@ -95,6 +95,8 @@ pub struct Facts<'a> {
     pub channels: Vec<Channel<'a>>,
     /// The messages that have failed in a row.
     pub failing: Option<Failing>,
+    /// Says whether the host has seen a reply of this definition; none from an earlier release.
+    pub has_replied: Option<bool>,
     /// True if the process has answered no probe for long.
     pub is_unresponsive: bool,
     /// Time at which the host's facts last changed; none without a report.

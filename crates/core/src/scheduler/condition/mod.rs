@@ -53,6 +53,8 @@ pub struct Condition {
     pub since: Option<Timestamp>,
     phase: Phase,
     is_retry_due: bool,
+    /// True if only the log knows that the agent's messages kept failing.
+    pub(super) awaits_reply: bool,
 }
 
 impl Condition {
@@ -105,6 +107,7 @@ impl Condition {
 /// Returns the condition of an agent.
 pub fn condition(state: &State, agent: &Agent, facts: &Facts<'_>, now: Timestamp) -> Condition {
     let mut findings = Vec::new();
+    let awaits_reply: bool = awaits_reply(agent, facts);
     if agent.desired == Desired::Stopped || agent.lifecycle != Lifecycle::Live {
         findings.push(finding(Reason::Stopped, "its owner has stopped it"));
     } else {
@@ -113,6 +116,8 @@ pub fn condition(state: &State, agent: &Agent, facts: &Facts<'_>, now: Timestamp
         findings.extend(of_tasks(state, agent, now));
         if facts.phase == Phase::Ready {
             findings.extend(facts.failing.filter(|it| !it.has_lapsed(now)).map(of_messages));
+            let earlier = "its messages kept failing, and it has not replied since";
+            findings.extend(awaits_reply.then(|| finding(Reason::MessagesFailing, earlier)));
             findings.extend(facts.channels.iter().filter_map(of_connection));
             findings.extend(of_oldest_message(facts));
         }
@@ -123,7 +128,15 @@ pub fn condition(state: &State, agent: &Agent, facts: &Facts<'_>, now: Timestamp
         findings,
         phase: facts.phase,
         is_retry_due: facts.failing.is_none_or(|it| it.is_retry_due(now)),
+        awaits_reply,
     }
+}
+
+/// Returns whether a move, or a restart of the daemon, hides that the agent's messages kept failing.
+fn awaits_reply(agent: &Agent, facts: &Facts<'_>) -> bool {
+    facts.failing.is_none()
+        && facts.has_replied == Some(false)
+        && agent.failure().is_some_and(|it| it.awaits_reply == Some(agent.restarts))
 }
 
 fn finding(reason: Reason, message: impl Into<String>) -> Finding {

@@ -119,6 +119,11 @@ impl Outcomes {
         self.failing = reason.map(|reason| Failing { count: failures.count, at: now, reason });
     }
 
+    /// Returns whether any message has had a reply.
+    pub fn has_replied(&self) -> bool {
+        self.answered.is_some()
+    }
+
     /// Returns the finding, if the messages keep failing.
     pub fn failing(&self) -> Option<Failing> {
         self.failing

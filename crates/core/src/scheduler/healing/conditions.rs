@@ -19,7 +19,8 @@ use super::{
 use crate::{
     commands::SetHealth,
     model::{
-        Condition, ConditionKind, Desired, Health, Node, NodeReport, NodeStatus, Phase, Standing,
+        Condition, ConditionKind, Desired, Health, Node, NodeReport, NodeStatus, Phase,
+        Schedulable, Standing,
     },
     state::State,
 };
@@ -146,15 +147,37 @@ pub fn diagnose(
     }
     let is_minority = 2 * failing.len() < examined.len();
     let heals = state.cluster().is_some_and(|cluster| cluster.moves.heals);
-    let changes = examined.into_iter().filter_map(|(node, conditions)| {
+    let judge = |(node, conditions)| {
         let mut health = next_health(node, conditions, waits, now);
         if !heals {
             health.end_probation(now);
         }
         health.standing = if heals { standing(&health, is_minority) } else { Standing::Trusted };
-        (health != node.health).then_some(SetHealth { node: node.id, health })
-    });
+        (node, health)
+    };
+    let mut judged: Vec<(&Node, Health)> = examined.into_iter().map(judge).collect();
+    shorten_probations(&mut judged, waits, now);
+    let changed = judged.into_iter().filter(|(node, health)| *health != node.health);
+    let changes = changed.map(|(node, health)| SetHealth { node: node.id, health });
     Diagnosis { changes: changes.collect(), is_minority }
+}
+
+/// Ends probations until half of the open nodes are trusted, because the next loss would otherwise
+/// stop most agents. The nodes with the fewest failures come first, after one first probation.
+fn shorten_probations(judged: &mut [(&Node, Health)], waits: Waits, now: Timestamp) {
+    let is_open =
+        |it: &Node| it.status == NodeStatus::Active && it.schedulable == Schedulable::Open;
+    let mut open: Vec<&mut Health> =
+        judged.iter_mut().filter(|(node, _)| is_open(node)).map(|(_, health)| health).collect();
+    let trusted: usize = open.iter().filter(|it| it.standing == Standing::Trusted).count();
+    let lacking: usize = open.len().div_ceil(2).saturating_sub(trusted);
+    open.retain(|it| it.phase == Phase::Probation);
+    open.sort_by_key(|it| it.failures);
+    for health in open.into_iter().take(lacking) {
+        if now.0.abs_diff(health.since.0) >= waits.sound_after_ms {
+            health.end_probation(now);
+        }
+    }
 }
 
 /// Returns the health of a node with these conditions, apart from the standing.

@@ -9,14 +9,13 @@ use alloc::{
     vec::Vec,
 };
 
-use fleet_types::{AgentClass, AgentId, NodeId, Timestamp, limits::EVICTIONS_MAX};
+use fleet_types::{AgentClass, AgentId, NodeId, Timestamp};
 
 use super::{
     Signs,
     faults::{failed_calls, missed_providers, missing_runtime, needs_provider},
 };
 use crate::{
-    commands::Eviction,
     model::{
         Agent, ConditionKind, Desired, Evidence, HomeMode, Lifecycle, MoveRule, Node, NodeStatus,
     },
@@ -26,8 +25,8 @@ use crate::{
         failover::{KnownAt, continue_elsewhere},
         homes::Homes,
         lists::is_safe_to_fence,
-        planner::Planner,
-        rebalance::{eviction, is_leaving},
+        moves::{Goal, Request},
+        rebalance::is_leaving,
     },
     state::{State, placing::is_failover_allowed},
 };
@@ -51,8 +50,6 @@ pub struct Facts<'a> {
     pub lease_end: Timestamp,
     /// Returns whether an agent has a channel whose acknowledgements do not wait for the copy.
     pub acknowledges_directly: &'a dyn Fn(&Agent) -> bool,
-    /// Returns the nodes that an agent's HOME may not reach, the worst first.
-    pub doubtful: &'a dyn Fn(&Agent) -> Vec<NodeId>,
 }
 
 /// Reason why agents stay on a sick node.
@@ -85,8 +82,8 @@ pub enum Hindrance {
 /// The leader's action on one sick node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remedy {
-    /// Agents that move as soon as their next nodes have current copies.
-    pub evictions: Vec<Eviction>,
+    /// The agents that should move.
+    pub requests: Vec<Request>,
     /// True if the node loses its lease.
     pub fences: bool,
     /// The first reason why affected agents stay.
@@ -143,7 +140,7 @@ pub fn plan(state: &State, facts: &Facts<'_>) -> BTreeMap<NodeId, Remedy> {
             () if remedies.values().any(|other| other.fences) => Ok(Remedy::default()),
             () if node.health.is_cut_off() => check_fence(state, facts, node, &affected)
                 .map(|()| Remedy { fences: true, ..Remedy::default() }),
-            () => Ok(evict(state, facts, node, &affected, &remedies)),
+            () => Ok(ask_for_moves(state, facts, &affected)),
         });
         let stay = |why| Remedy { hindrance: Some(why), ..Remedy::default() };
         remedies.insert(node.id, remedy.unwrap_or_else(stay));
@@ -198,42 +195,20 @@ fn newest_copy(facts: &Facts<'_>, agent: &Agent) -> Option<NodeId> {
     copies.max_by_key(|it| (it.owner, it.number(), it.current)).map(|it| it.node)
 }
 
-fn evict(
-    state: &State,
-    facts: &Facts<'_>,
-    node: &Node,
-    affected: &[&Agent],
-    earlier: &BTreeMap<NodeId, Remedy>,
-) -> Remedy {
-    let mut planner = Planner::beside_moves_from(state, node.id);
-    for planned in earlier.values().flat_map(|remedy| &remedy.evictions) {
-        if let Some((agent, to)) = state.agent(&planned.agent).zip(planned.to) {
-            planner.take_if_suits(to, &agent.id.fleet, &agent.spec);
-        }
-    }
-    let suspects = facts.signs.iter().filter(|(_, signs)| signs.are_suspicious()).map(|(id, _)| id);
-    let suspects: Vec<NodeId> = suspects.chain(facts.silent).copied().collect();
-    let mut choose = |agent: &Agent| {
-        check_mobile(agent, AgentClass::Sticky)?;
-        let fleet = &agent.id.fleet;
-        let serves = |to: &NodeId| would_serve(state, facts, *to, agent);
-        // The keeper comes first, because only the last changes have to follow the agent there.
-        let keeper = newest_copy(facts, agent).filter(serves);
-        let doubtful = (facts.doubtful)(agent);
-        let barred: Vec<NodeId> = suspects.iter().copied().filter(|to| !serves(to)).collect();
-        keeper
-            .filter(|to| !doubtful.contains(to) && planner.take_if_serves(*to, fleet, &agent.spec))
-            .or_else(|| planner.choose_avoiding(agent, &barred, &doubtful))
-            .ok_or_else(|| Hindrance::NoRoom(agent.id.clone()))
-    };
+fn ask_for_moves(state: &State, facts: &Facts<'_>, affected: &[&Agent]) -> Remedy {
+    let suspects = facts.signs.iter().filter(|(_, signs)| signs.are_suspicious());
+    let suspects: Vec<NodeId> = suspects.map(|(id, _)| *id).collect();
     let mut remedy = Remedy::default();
     for agent in affected {
-        match choose(agent) {
-            Ok(to) => remedy.evictions.push(eviction(agent, Some(to))),
-            Err(why) => remedy.hindrance = remedy.hindrance.or(Some(why)),
+        if let Err(why) = check_mobile(agent, AgentClass::Sticky) {
+            remedy.hindrance.get_or_insert(why);
+            continue;
         }
+        // The keeper comes first, because only the last changes have to follow the agent there.
+        let goal: Goal = newest_copy(facts, agent).map_or(Goal::Any, Goal::Prefers);
+        let barred = suspects.iter().copied().filter(|to| !would_serve(state, facts, *to, agent));
+        remedy.requests.push(Request::new(agent, goal, barred.collect()));
     }
-    remedy.evictions.truncate(EVICTIONS_MAX);
     remedy
 }
 

@@ -1,39 +1,40 @@
-//! Moves agents that fail on their nodes, whatever the cause, and learns from the results.
+//! Asks for moves of agents that fail on their nodes, whatever the cause, and learns from the results.
 //!
 //! # Problem
 //! An agent can fail on one node and serve on another, for more causes than probes can cover. But
 //! an agent's errors alone prove nothing about its node.
 //!
 //! # Choice
-//! A move is an experiment. An agent that served before a move and fails after it goes back. An
-//! agent that keeps failing tries another node. Only if the agent then serves do the nodes on which
-//! it failed get a ban for its kind. `record.rs` follows one agent, and this file decides.
+//! A move is an experiment. An agent that fails right after a move goes back. An agent that keeps
+//! failing tries another node. Only if the agent then serves do the nodes on which it failed get a
+//! ban for its kind. `record.rs` follows one agent, and this file decides.
 //!
 //! # Guarantees
 //! - Only failing agents move, so no owner can move the agents of another.
 //! - The agents of one fleet ban a node only for that fleet.
+//! - Failing messages ban a node only after a reply on another node, or right after a move.
 //! - An outage of a service moves at most three agents of a runtime.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
+//! - The log has the beginning of each failure, so that a new leader goes on from there.
 
+mod bans;
 mod record;
+mod service;
 
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    vec::Vec,
-};
+use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, FleetName, NodeId, RuntimeName, Timestamp};
+use fleet_types::{AgentClass, AgentId, NodeId, RuntimeName, Timestamp};
 
-pub use self::record::Service;
 use self::record::{News, Record};
+pub use self::service::Service;
 use crate::{
-    commands::{Eviction, SetBans},
-    model::{Agent, AgentKind, Ban, NodeStatus},
+    commands::{SetBans, TroubleNote},
+    model::{Agent, AgentKind, Failure, KeeperSetback, Node, NodeStatus, Troubles},
     restrictions::lacks_provider,
     scheduler::{
         healing::{check_mobile, check_policy},
-        planner::Planner,
-        rebalance::{eviction, is_leaving, is_movable},
+        moves::{Failures, Goal, Request},
+        rebalance::{is_leaving, is_movable},
     },
     state::{State, placing::is_restricted},
 };
@@ -42,11 +43,8 @@ use crate::{
 const SEARCHES_MAX: usize = 3;
 /// Failures or recoveries that are this close belong to one incident, in milliseconds.
 const INCIDENT_MS: u64 = 600_000;
-/// Length of a first ban, in milliseconds. Each further one doubles it, up to 16 times.
-const BAN_MS: u64 = 3_600_000;
-const DOUBLINGS_MAX: u32 = 4;
-/// Most bans of one node.
-const BANS_MAX: usize = 64;
+/// Smallest jump of the calendar against the steady clock that counts as a step, in milliseconds.
+const STEP_MIN_MS: u64 = 2_000;
 
 /// The leader's knowledge beyond the state.
 pub struct Facts<'a> {
@@ -56,41 +54,39 @@ pub struct Facts<'a> {
     pub steady_ms: u64,
     /// Time for which an agent must fail until it tries another node, in milliseconds.
     pub failing_ms: u64,
-    /// Nodes that may be lost, and are not fenced yet.
-    pub silent: &'a [NodeId],
+    /// False while a voter of an earlier release keeps the log from storing troubles.
+    pub is_stored: bool,
     /// Returns whether an agent serves now.
     pub service: &'a dyn Fn(&Agent) -> Service,
-    /// Returns the nodes that an agent's HOME may not reach, the worst first.
-    pub doubtful: &'a dyn Fn(&Agent) -> Vec<NodeId>,
+    /// The setbacks that the log should have.
+    pub setbacks: &'a BTreeMap<AgentId, Vec<KeeperSetback>>,
 }
 
 /// The decisions of one pass.
 #[derive(Debug, Default)]
 pub struct Decisions {
-    /// Agents that move as soon as their next nodes have current copies.
-    pub evictions: Vec<Eviction>,
     /// The nodes whose bans change.
     pub bans: Vec<SetBans>,
-    /// True while a move has failed and its node has no ban yet, so that no further agent follows.
-    pub holds_balance: bool,
-    /// The uids of the agents that the balance must not send back to where they failed.
-    pub spared: BTreeSet<u32>,
+    /// The agents whose stored troubles change. The log must have these notes before any move.
+    pub notes: Vec<TroubleNote>,
+    /// The requests to the planner.
+    pub failures: Failures,
     /// True if time alone can soon change the decisions.
     pub is_waiting: bool,
 }
 
-/// The memory of a leader. A new leader begins to count again, and finds the bans in the state.
+/// The memory of a leader. A new leader finds the failures and the bans in the state.
 #[derive(Default)]
 pub struct Relocation {
     records: BTreeMap<u32, Record>,
     /// The last time at which an agent of each kind has recovered without a move.
     recovered_ms: BTreeMap<AgentKind, u64>,
-    /// The number of bans so far, and the end of the last one.
-    bans: BTreeMap<(NodeId, AgentKind), (u32, Timestamp)>,
+    /// The calendar and the steady clock at the previous pass.
+    clocks: Option<(Timestamp, u64)>,
 }
 
 fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
-    let node = state.nodes().get(&record.node).filter(|it| it.status == NodeStatus::Active);
+    let node = state.nodes().get(&record.node()).filter(|it| it.status == NodeStatus::Active);
     if matches!(record.service, Service::LacksHome(_)) {
         return node.is_some() && !is_leaving(agent);
     }
@@ -102,99 +98,115 @@ fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
         && node.is_some_and(|it| check_policy(state, it).is_ok())
 }
 
-/// Returns the move of an agent with a damaged HOME to its keeper, if the rules allow that move.
-pub fn to_keeper(state: &State, agent: &Agent, keeper: NodeId) -> Option<Eviction> {
+/// Asks for the move of an agent with a damaged HOME to its keeper, if the rules allow that move.
+pub fn to_keeper(state: &State, agent: &Agent, keeper: NodeId) -> Option<Request> {
     check_policy(state, state.nodes().get(&agent.placement.as_ref()?.node)?).ok()?;
-    let may_go = is_movable(agent)
-        && Planner::beside_moves(state).take_if_serves(keeper, &agent.id.fleet, &agent.spec);
-    may_go.then(|| eviction(agent, Some(keeper)))
+    is_movable(agent).then(|| Request::new(agent, Goal::Only(keeper), Vec::new()))
 }
 
-fn choose(
-    planner: &mut Planner<'_>,
-    facts: &Facts<'_>,
-    agent: &Agent,
-    record: &Record,
-) -> Option<NodeId> {
-    let state = planner.state();
+/// Returns the request for an agent, unless no node is left that it could try.
+fn request(state: &State, agent: &Agent, record: &Record) -> Option<Request> {
+    let index = state.index();
     let fleet = state.fleets().get(&agent.id.fleet)?;
-    let restricted = state.index().nodes_of(state.index().restricted.clone());
+    let restricted = index.nodes_of(index.restricted.clone());
     let mut barred: Vec<NodeId> =
         restricted.filter(|id| lacks_provider(&state.nodes()[id], fleet, &agent.spec)).collect();
-    barred.extend(facts.silent.iter().chain(record.tried()).chain([&record.node]));
-    let doubtful = (facts.doubtful)(agent);
-    let back = match record.service {
+    barred.extend(record.tried().iter().chain([&record.node()]));
+    index.nodes_of(index.eligible((&*agent.spec).into())).find(|node| !barred.contains(node))?;
+    let back: Option<NodeId> = match record.service {
         Service::LacksHome(source) => Some(source),
         _ => agent.former.map(|(node, _)| node),
     };
-    back.filter(|to| {
-        !barred.contains(to)
-            && !doubtful.contains(to)
-            && planner.take_if_serves(*to, &fleet.name, &agent.spec)
+    Some(Request::new(agent, back.map_or(Goal::Any, Goal::Prefers), barred))
+}
+
+/// Returns the note for an agent of which the log lacks something.
+fn note(agent: &Agent, record: &Record, facts: &Facts<'_>) -> Option<TroubleNote> {
+    let failure: Option<&Failure> = record.to_store(facts);
+    let setbacks: &[KeeperSetback] = facts.setbacks.get(&agent.id).map_or(&[], Vec::as_slice);
+    let stored = agent.troubles.as_ref().map(|it| (it.failure.as_ref(), it.setbacks.as_slice()));
+    let passed = record.has_passed_trial(agent).then_some(agent.generation);
+    (passed.is_some() || stored.unwrap_or_default() != (failure, setbacks)).then(|| TroubleNote {
+        agent: agent.id.clone(),
+        uid: agent.uid,
+        passed,
+        troubles: Troubles { failure: failure.cloned(), setbacks: setbacks.to_vec() },
     })
-    .or_else(|| planner.choose_avoiding(agent, &barred, &doubtful))
 }
 
 impl Relocation {
-    /// Looks at all agents, and returns the moves and the bans that are due.
+    /// Looks at all agents, and returns the requests, the notes and the bans that are due.
     pub fn pass(&mut self, state: &State, facts: &Facts<'_>) -> Decisions {
+        self.follow_calendar(facts);
         let mut decisions = Decisions::default();
         let mut earlier = core::mem::take(&mut self.records);
         let mut troubled: Vec<&Agent> = Vec::new();
-        let mut blamed = Vec::new();
+        let mut blamed: Vec<(NodeId, &Agent)> = Vec::new();
         for agent in state.agents().values() {
-            let mut record =
-                earlier.remove(&agent.uid).unwrap_or_else(|| Record::new(agent, facts.steady_ms));
-            let kind = || AgentKind::of(&agent.id.fleet, &agent.spec);
+            let known: Option<Record> = earlier.remove(&agent.uid);
+            let mut record: Record = known.unwrap_or_else(|| Record::resume(agent, facts));
             match record.note(agent, facts) {
                 Some(News::RecoveredInPlace) => {
-                    self.recovered_ms.extend([(kind(), facts.steady_ms)])
+                    let kind = AgentKind::of(&agent.id.fleet, &agent.spec);
+                    self.recovered_ms.insert(kind, facts.steady_ms);
                 }
                 Some(News::FailedOnlyOn(nodes)) => {
-                    blamed.extend(nodes.into_iter().map(|node| (node, &**agent)))
+                    blamed.extend(nodes.into_iter().map(|node| (node, &**agent)));
                 }
                 None => {}
             }
-            troubled.extend(record.is_troubled().then_some(&**agent));
-            decisions.holds_balance |= record.holds_balance(facts);
-            decisions.is_waiting |= record.awaits_time(facts);
+            if record.is_troubled() {
+                troubled.push(agent);
+            } else {
+                decisions.add(agent, &record, facts);
+            }
             self.records.insert(agent.uid, record);
         }
         decisions.bans = self.change_bans(state, facts, blamed);
-        decisions.evictions = self.plan(state, facts, &troubled);
-        decisions.spared =
-            self.records.iter().filter(|(_, it)| it.has_fled()).map(|(uid, _)| *uid).collect();
+        decisions.failures.requests = self.requests(state, facts, &troubled);
+        for agent in troubled {
+            decisions.add(agent, &self.records[&agent.uid], facts);
+        }
         decisions
     }
 
-    fn plan(&mut self, state: &State, facts: &Facts<'_>, troubled: &[&Agent]) -> Vec<Eviction> {
-        let mut searches: BTreeMap<&RuntimeName, Vec<u64>> = BTreeMap::new();
-        for agent in troubled {
-            searches
-                .entry(&agent.spec.runtime)
-                .or_default()
-                .extend(self.records[&agent.uid].search_began_ms());
+    /// Lets all times make the step that the calendar has made, so that their ages stay true.
+    fn follow_calendar(&mut self, facts: &Facts<'_>) {
+        let Some((then, then_ms)) = self.clocks.replace((facts.now, facts.steady_ms)) else {
+            return;
+        };
+        let expected: Timestamp = then.plus_ms(facts.steady_ms.saturating_sub(then_ms));
+        if expected.0.abs_diff(facts.now.0) >= STEP_MIN_MS {
+            let step =
+                |time: Timestamp| Timestamp(time.plus_ms(facts.now.0).0.saturating_sub(expected.0));
+            self.records.values_mut().for_each(|record| record.set_times(step));
         }
-        let mut planner = Planner::beside_moves(state);
-        let plan = |agent: &&Agent| {
-            let record = self.records.get_mut(&agent.uid)?;
+    }
 
-            let has_evidence = matches!(record.service, Service::LacksHome(_))
-                || is_restricted(state, record.node, &agent.id.fleet, &agent.spec);
-            let began_ms =
+    fn requests(&mut self, state: &State, facts: &Facts<'_>, troubled: &[&Agent]) -> Vec<Request> {
+        let mut searches: BTreeMap<&RuntimeName, Vec<Timestamp>> = BTreeMap::new();
+        for agent in troubled {
+            let began: Option<Timestamp> = self.records[&agent.uid].search_began();
+            searches.entry(&agent.spec.runtime).or_default().extend(began);
+        }
+        let ask = |agent: &&Agent| {
+            let record = self.records.get_mut(&agent.uid)?;
+            let has_evidence = matches!(record.service, Service::LacksHome(_) | Service::IsRefused)
+                || is_restricted(state, record.node(), &agent.id.fleet, &agent.spec);
+            let began: Timestamp =
                 record.due_since(facts, has_evidence).filter(|_| may_move(state, agent, record))?;
             let others = searches.get_mut(&agent.spec.runtime)?;
-            let is_new = record.search_began_ms().is_none();
-            let of_incident = others.iter().filter(|at| at.abs_diff(began_ms) < INCIDENT_MS);
+            let is_new = record.search_began().is_none();
+            let of_incident = others.iter().filter(|at| at.0.abs_diff(began.0) < INCIDENT_MS);
             if is_new && !has_evidence && of_incident.count() >= SEARCHES_MAX {
                 return None;
             }
-            let to = choose(&mut planner, facts, agent, record)?;
-            others.extend(is_new.then_some(began_ms));
-            record.begin_search(began_ms);
-            Some(eviction(agent, Some(to)))
+            let request: Request = request(state, agent, record)?;
+            others.extend(is_new.then_some(began));
+            record.begin_search(began);
+            Some(request)
         };
-        troubled.iter().filter_map(plan).collect()
+        troubled.iter().filter_map(ask).collect()
     }
 
     fn change_bans(
@@ -203,36 +215,25 @@ impl Relocation {
         facts: &Facts<'_>,
         mut blamed: Vec<(NodeId, &Agent)>,
     ) -> Vec<SetBans> {
-        let longest_ms = BAN_MS << DOUBLINGS_MAX;
-        self.bans.retain(|_, (_, until)| facts.now < until.plus_ms(longest_ms));
         // If other agents have recovered where they were, an outage has ended.
         self.recovered_ms.retain(|_, at_ms| facts.steady_ms - *at_ms < facts.failing_ms);
         let kind_of = |agent: &Agent| AgentKind::of(&agent.id.fleet, &agent.spec);
         blamed.retain(|(_, agent)| !self.recovered_ms.contains_key(&kind_of(agent)));
-        let mut changes = Vec::new();
-        for node in state.nodes().values() {
-            let mut bans = node.health.bans.clone();
-            bans.retain(|it| facts.now < it.until && it.until <= facts.now.plus_ms(longest_ms));
-            for (_, agent) in blamed.iter().filter(|(id, _)| *id == node.id) {
-                let fleet: &FleetName = &agent.id.fleet;
-                if bans.len() >= BANS_MAX
-                    || bans.iter().any(|it| it.kind.covers(fleet, &agent.spec))
-                {
-                    continue;
-                }
-                // An agent may fail by its own setup, so only a second fleet blames the node.
-                let mut kind: AgentKind = kind_of(agent);
-                if bans.iter().all(|it| it.kind.runtime != kind.runtime) {
-                    kind.fleet = Some(fleet.clone());
-                }
-                let key: (NodeId, AgentKind) = (node.id, kind.clone());
-                let count = self.bans.get(&key).map_or(0, |it| it.0).min(DOUBLINGS_MAX);
-                let until = facts.now.plus_ms(BAN_MS << count);
-                self.bans.insert(key, (count + 1, until));
-                bans.push(Ban { kind, until });
-            }
-            changes.extend((bans != node.health.bans).then_some(SetBans { node: node.id, bans }));
-        }
-        changes
+        let change = |node: &Node| {
+            let failed = blamed.iter().filter(|(id, _)| *id == node.id).map(|(_, agent)| *agent);
+            let mut set: SetBans = bans::renew(node, failed, facts.now);
+            set.counts.retain(|_| facts.is_stored);
+            (set.bans != node.health.bans || set.counts != node.health.ban_counts).then_some(set)
+        };
+        state.nodes().values().filter_map(change).collect()
+    }
+}
+
+impl Decisions {
+    fn add(&mut self, agent: &Agent, record: &Record, facts: &Facts<'_>) {
+        self.failures.holds_balance |= record.holds_balance(facts);
+        self.failures.spared.extend(record.has_fled().then(|| agent.id.clone()));
+        self.is_waiting |= record.awaits_time(facts);
+        self.notes.extend(note(agent, record, facts).filter(|_| facts.is_stored));
     }
 }

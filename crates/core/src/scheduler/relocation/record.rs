@@ -2,65 +2,17 @@
 //!
 //! All times are multiples of `Facts::failing_ms`. The comments give the defaults.
 
+use fleet_types::{Generation, NodeId, Timestamp};
+
 use alloc::vec::Vec;
 
-use fleet_types::{NodeId, Revision};
-
-use super::Facts;
-use crate::{
-    model::{Agent, Desired},
-    scheduler::condition::{Condition, Reason},
-};
+use super::{Facts, Service};
+use crate::model::{Agent, Desired, Failure, Search, Symptom};
 
 /// Number of other nodes that an agent tries in quick succession.
-const QUICK_TRIES: u64 = 4;
+const QUICK_TRIES: u32 = 4;
 /// Most doublings of the pause between later tries.
-const DOUBLINGS_MAX: u64 = 6;
-
-/// The state of an agent, as far as another node could change it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Service {
-    /// No node could do better.
-    Serves,
-    /// The agent starts or stops, or its node is silent.
-    Unknown,
-    /// A channel is about to connect, which is a failure only if it lasts.
-    Connecting,
-    /// The agent fails, and would show the same fault on another node by itself.
-    Fails,
-    /// The agent fails in a way that counts only right after a move. Either the agent must not be
-    /// started again, or a move would hide the fault until the next message.
-    Suspect,
-    /// The agent's node fails to fetch the HOME from this other node.
-    LacksHome(NodeId),
-}
-
-impl Service {
-    /// Reads a condition. `is_retried` says whether the agent may be started again if it is parked.
-    pub fn of(condition: &Condition, is_retried: bool) -> Self {
-        let has = |reasons: &[Reason]| condition.find(reasons).is_some();
-        match () {
-            () if has(&[Reason::Stopped, Reason::NodeSilent]) => Self::Unknown,
-            () if has(&[Reason::Parked]) && !is_retried => Self::Suspect,
-            () if has(&[
-                Reason::Parked,
-                Reason::Exited,
-                Reason::StartHindered,
-                Reason::Unready,
-                Reason::ChannelFailing,
-            ]) =>
-            {
-                Self::Fails
-            }
-            () if !condition.is_ready() => Self::Unknown,
-            () if has(&[Reason::ProgramFailing, Reason::MessagesFailing, Reason::ModelFailing]) => {
-                Self::Suspect
-            }
-            () if has(&[Reason::ChannelConnecting]) => Self::Connecting,
-            () => Self::Serves,
-        }
-    }
-}
+const DOUBLINGS_MAX: u32 = 6;
 
 impl Facts<'_> {
     /// Returns the time that proves a failure after a move, or a recovery: 20 s.
@@ -77,6 +29,10 @@ impl Facts<'_> {
     fn rest_ms(&self) -> u64 {
         self.failing_ms * 24
     }
+
+    fn since(&self, time: Timestamp) -> u64 {
+        self.now.0.saturating_sub(time.0)
+    }
 }
 
 /// The end of a failure.
@@ -85,184 +41,231 @@ pub(super) enum News {
     FailedOnlyOn(Vec<NodeId>),
 }
 
-/// The moves of an agent that has not served since.
-struct Search {
-    began_ms: u64,
-    tried: Vec<NodeId>,
-    /// Those of the tried nodes that have had the HOME.
-    failed_on: Vec<NodeId>,
-    /// True if the agent had served on an earlier node.
-    follows_move: bool,
+pub(super) struct Record {
+    pub(super) service: Service,
+    /// The part that the log stores.
+    failure: Failure,
+    /// True while a failure counts against the move that brought the agent to this node.
+    is_on_trial: bool,
+    /// The first time at which this leader has seen the agent serve on this node.
+    first_served: Option<Timestamp>,
+    /// Time since which the agent serves without a break.
+    serving: Option<Timestamp>,
 }
 
-pub(super) struct Record {
-    pub(super) node: NodeId,
-    pub(super) service: Service,
-    /// Identifies the definition, because an earlier one says nothing about this one.
-    definition: Revision,
-    /// The last time at which the agent was on its way to serving on this node.
-    arrived_ms: u64,
-    has_served_here: bool,
-    has_served_before: bool,
-    /// Beginning of the failure on this node.
-    failing_ms: Option<u64>,
-    /// True if that failure was more than a channel that connects.
-    has_failed: bool,
-    serving_ms: Option<u64>,
-    /// Number of moves since the agent last served for long.
-    moves: u64,
-    search: Option<Search>,
+fn has_moved(agent: &Agent) -> bool {
+    let former = agent.former.filter(|(_, generation)| *generation > Generation(0));
+    former.zip(agent.placement.as_ref()).is_some_and(|((node, _), now)| node != now.node)
 }
 
 impl Record {
-    pub(super) fn new(agent: &Agent, now_ms: u64) -> Self {
-        Self {
-            node: agent.placement.as_ref().map_or(NodeId(0), |it| it.node),
-            service: Service::Unknown,
+    fn new(agent: &Agent) -> Self {
+        let failure = Failure {
             definition: agent.rolled,
-            arrived_ms: now_ms,
-            has_served_here: false,
-            has_served_before: false,
-            failing_ms: None,
-            has_failed: false,
-            serving_ms: None,
+            node: agent.placement.as_ref().map_or(NodeId(0), |it| it.node),
+            since: None,
+            symptom: Symptom::None,
+            awaits_reply: None,
             moves: 0,
             search: None,
+        };
+        let service = Service::Unknown;
+        Self { service, failure, is_on_trial: false, first_served: None, serving: None }
+    }
+
+    /// Goes on from what earlier leaders have stored.
+    pub(super) fn resume(agent: &Agent, facts: &Facts<'_>) -> Self {
+        let mut record = Self::new(agent);
+        // Earlier releases stored no end of a trial.
+        let is_open = agent.placement.as_ref().is_some_and(|placement| {
+            !placement.is_trial_over && facts.since(placement.placed) < facts.rest_ms()
+        });
+        record.is_on_trial = is_open && facts.is_stored && has_moved(agent);
+        if let Some(stored) = agent.failure() {
+            record.is_on_trial &= stored.node == record.failure.node;
+            record.failure.clone_from(stored);
+        }
+        record.set_times(|time| time.min(facts.now));
+        record
+    }
+
+    /// Changes all times, for example because the calendar has jumped.
+    pub(super) fn set_times(&mut self, change: impl Fn(Timestamp) -> Timestamp) {
+        let began = self.failure.search.as_mut().map(|search| &mut search.began);
+        let others = [&mut self.failure.since, &mut self.first_served, &mut self.serving];
+        for time in others.into_iter().flatten().chain(began) {
+            *time = change(*time);
         }
     }
 
-    fn arrive(&mut self, agent: &Agent, now_ms: u64) {
-        let mut search = self.search.take();
-        if let Some(search) = &mut search
-            && self.failing_ms.is_some()
-        {
-            search.tried.push(self.node);
-            search
-                .failed_on
-                .extend((!matches!(self.service, Service::LacksHome(_))).then_some(self.node));
-            self.moves += 1;
+    /// Returns whether the agent has done more than connect a channel, or wait for its HOME.
+    fn has_failed(&self) -> bool {
+        self.failure.symptom >= Symptom::Unready
+    }
+
+    fn arrive(&mut self, agent: &Agent) {
+        let is_on_trial: bool = !self.has_failed() && has_moved(agent);
+        let Failure { node, since, symptom, awaits_reply, mut moves, mut search, .. } =
+            core::mem::replace(self, Self::new(agent)).failure;
+        if let Some(search) = search.as_mut().filter(|_| since.is_some()) {
+            search.tried.push(node);
+            // The restart alone may cure an unready agent.
+            let is_blamed: bool = ![Symptom::None, Symptom::Unready].contains(&symptom);
+            search.blamed.extend(is_blamed.then_some(node));
+            moves += 1;
         }
-        let has_served_before =
-            (self.has_served_here || self.has_served_before) && !self.has_failed;
-        *self = Self { has_served_before, search, moves: self.moves, ..Self::new(agent, now_ms) };
+        // An agent that goes back after a failed move has served there, and needs no further proof.
+        let goes_back = search.as_ref().is_some_and(|it| it.follows_move && it.tried.len() == 1);
+        self.failure.awaits_reply = awaits_reply.filter(|_| !goes_back);
+        self.failure.moves = moves;
+        self.failure.search = search;
+        self.is_on_trial = is_on_trial;
     }
 
     /// Takes the present state of the agent.
     pub(super) fn note(&mut self, agent: &Agent, facts: &Facts<'_>) -> Option<News> {
-        let now_ms = facts.steady_ms;
-        if agent.rolled != self.definition || agent.desired != Desired::Running {
-            *self = Self::new(agent, now_ms);
+        if agent.rolled != self.failure.definition || agent.desired != Desired::Running {
+            *self = Self::new(agent);
             return None;
         }
         let placement = agent.placement.as_ref().filter(|it| !it.evicting)?;
-        if placement.node != self.node {
-            self.arrive(agent, now_ms);
+        if placement.node != self.failure.node {
+            self.arrive(agent);
         }
-        self.service = (facts.service)(agent);
-        if !self.has_served_here && self.failing_ms.is_none() {
-            self.arrived_ms = now_ms;
+        // A restart ends the finding, and proves nothing about the earlier nodes.
+        if self.failure.awaits_reply.take_if(|restarts| *restarts != agent.restarts).is_some() {
+            self.failure.search = None;
         }
-        if self.service != Service::Serves {
-            self.serving_ms = None;
-            self.failing_ms =
-                self.failing_ms.or((self.service != Service::Unknown).then_some(now_ms));
-            self.has_failed |= matches!(self.service, Service::Fails | Service::Suspect);
-            return None;
+        let has_passed = self.first_served.is_some_and(|at| facts.since(at) >= facts.trial_ms());
+        self.is_on_trial &= !has_passed || self.failure.since.is_some();
+        self.service = match (facts.service)(agent) {
+            Service::AwaitsReply if self.failure.symptom == Symptom::Messages => {
+                Service::Fails(Symptom::Messages)
+            }
+            // Without the log, a move would hide the fault until the next messages.
+            Service::Fails(Symptom::Messages) if !facts.is_stored => Service::Suspect,
+            service => service,
+        };
+        if self.service == Service::Serves {
+            return self.note_service(facts);
         }
-        self.has_served_here = true;
-        self.failing_ms.take_if(|_| !self.has_failed);
-        let served_ms = now_ms - *self.serving_ms.get_or_insert(now_ms);
+        self.serving = None;
+        let symptom: Symptom = self.service.symptom()?;
+        self.failure.since.get_or_insert(facts.now);
+        self.failure.symptom = self.failure.symptom.max(symptom);
+        if symptom == Symptom::Messages {
+            self.failure.awaits_reply = Some(agent.restarts);
+        }
+        None
+    }
+
+    fn note_service(&mut self, facts: &Facts<'_>) -> Option<News> {
+        self.first_served.get_or_insert(facts.now);
+        self.failure.awaits_reply = None;
+        if !self.has_failed() {
+            self.failure.since = None;
+            self.failure.symptom = Symptom::None;
+        }
+        let served_ms: u64 = facts.since(*self.serving.get_or_insert(facts.now));
         if served_ms < facts.proof_ms() {
             return None;
         }
+        let failure: &mut Failure = &mut self.failure;
         if served_ms >= facts.rest_ms() {
-            self.moves = 0;
+            failure.moves = 0;
         }
-        let search = self.search.take();
-        self.has_failed = false;
-        match self.failing_ms.take() {
+        failure.symptom = Symptom::None;
+        let search: Option<Search> = failure.search.take();
+        match failure.since.take() {
             // A single crash is no outage.
-            Some(since_ms) => (now_ms - served_ms - since_ms >= facts.proof_ms())
+            Some(since) => (facts.since(since) >= served_ms + facts.proof_ms())
                 .then_some(News::RecoveredInPlace),
-            None => search.map(|it| {
-                News::FailedOnlyOn(
-                    it.failed_on.into_iter().filter(|node| *node != self.node).collect(),
-                )
+            None => search.map(|mut it| {
+                it.blamed.retain(|node| *node != failure.node);
+                News::FailedOnlyOn(it.blamed)
             }),
         }
     }
 
-    fn fails_trial(&self, facts: &Facts<'_>) -> bool {
-        self.has_served_before
-            && self.failing_ms.is_some_and(|at_ms| at_ms - self.arrived_ms < facts.trial_ms())
-    }
-
     /// Returns the beginning of the failure, if the agent should try another node now.
     /// `has_evidence` says whether more than the agent's own failure speaks against its node.
-    pub(super) fn due_since(&mut self, facts: &Facts<'_>, has_evidence: bool) -> Option<u64> {
-        let failing_ms = self.failing_ms?;
-        let lasted_ms = facts.steady_ms - failing_ms;
-        let rest_ms = facts.rest_ms() << self.moves.saturating_sub(QUICK_TRIES).min(DOUBLINGS_MAX);
-        let fails_trial = self.fails_trial(facts);
-        let wait_ms = match self.service {
-            Service::Serves | Service::Unknown => return None,
+    pub(super) fn due_since(&mut self, facts: &Facts<'_>, has_evidence: bool) -> Option<Timestamp> {
+        let since: Timestamp = self.failure.since?;
+        let moves: u32 = self.failure.moves;
+        let rest_ms: u64 = facts.rest_ms() << moves.saturating_sub(QUICK_TRIES).min(DOUBLINGS_MAX);
+        let wait_ms: u64 = match self.service {
+            Service::Serves | Service::Unknown | Service::AwaitsReply => return None,
             Service::LacksHome(_) => 0,
-            Service::Fails | Service::Suspect if fails_trial => facts.proof_ms(),
+            Service::Fails(Symptom::Connecting) if moves < QUICK_TRIES => facts.failing_ms,
+            _ if self.is_on_trial && self.has_failed() => facts.proof_ms(),
             Service::Suspect => return None,
-            _ if self.moves >= QUICK_TRIES => rest_ms,
-            Service::Fails if has_evidence || !self.tried().is_empty() => {
-                facts.proof_ms() * (2 + self.moves) / 2
+            _ if moves >= QUICK_TRIES => rest_ms,
+            _ if has_evidence || !self.tried().is_empty() => {
+                facts.proof_ms() * u64::from(2 + moves) / 2
             }
-            Service::Fails | Service::Connecting => facts.failing_ms,
+            _ => facts.failing_ms,
         };
-        if let Some(search) = &mut self.search
-            && lasted_ms >= rest_ms
+        if let Some(search) = self.failure.search.as_mut().filter(|_| facts.since(since) >= rest_ms)
         {
-            self.moves = self.moves.max(QUICK_TRIES);
             search.tried.clear();
-            search.failed_on.clear();
+            search.blamed.clear();
+            self.failure.moves = moves.max(QUICK_TRIES);
         }
-        (lasted_ms >= wait_ms).then_some(failing_ms)
+        (facts.since(since) >= wait_ms).then_some(since)
     }
 
-    pub(super) fn begin_search(&mut self, began_ms: u64) {
-        self.search.get_or_insert(Search {
-            began_ms,
-            tried: Vec::new(),
-            failed_on: Vec::new(),
-            follows_move: self.has_served_before,
-        });
+    pub(super) fn begin_search(&mut self, began: Timestamp) {
+        let follows_move: bool = self.is_on_trial;
+        let search = Search { began, tried: Vec::new(), blamed: Vec::new(), follows_move };
+        self.failure.search.get_or_insert(search);
     }
 
-    pub(super) fn search_began_ms(&self) -> Option<u64> {
-        self.search.as_ref().map(|it| it.began_ms)
+    pub(super) fn node(&self) -> NodeId {
+        self.failure.node
+    }
+
+    pub(super) fn search_began(&self) -> Option<Timestamp> {
+        self.failure.search.as_ref().map(|it| it.began)
     }
 
     pub(super) fn tried(&self) -> &[NodeId] {
-        self.search.as_ref().map_or(&[], |it| &it.tried)
+        self.failure.search.as_ref().map_or(&[], |it| &it.tried)
     }
 
     pub(super) fn is_troubled(&self) -> bool {
-        self.failing_ms.is_some() || self.search.is_some()
+        self.failure.since.is_some() || self.failure.search.is_some()
     }
 
     pub(super) fn holds_balance(&self, facts: &Facts<'_>) -> bool {
-        let of_search = self.search.as_ref().filter(|it| it.follows_move).map(|it| it.began_ms);
-        let since_ms = of_search.or(self.failing_ms.filter(|_| self.fails_trial(facts)));
-        let is_proving =
-            !self.tried().is_empty() && self.failing_ms.is_none() && self.serving_ms.is_some();
-        is_proving || since_ms.is_some_and(|at_ms| facts.steady_ms - at_ms < facts.trial_ms())
+        let Failure { since, search, .. } = &self.failure;
+        let of_search = search.as_ref().filter(|it| it.follows_move).map(|it| it.began);
+        let began: Option<Timestamp> = of_search.or(since.filter(|_| self.is_on_trial));
+        let is_proving = !self.tried().is_empty() && since.is_none() && self.serving.is_some();
+        is_proving || began.is_some_and(|at| facts.since(at) < facts.trial_ms())
     }
 
     /// Returns whether the agent has recently left a node because it failed there.
     pub(super) fn has_fled(&self) -> bool {
-        self.search.is_some() || self.moves > 0
+        self.failure.search.is_some() || self.failure.moves > 0
     }
 
     /// Returns whether a pass is due soon. The full pass of each minute is enough for old failures.
     pub(super) fn awaits_time(&self, facts: &Facts<'_>) -> bool {
-        self.is_troubled()
-            && (self.serving_ms.is_some()
-                || self.failing_ms.is_some_and(|at_ms| facts.steady_ms - at_ms < facts.trial_ms()))
+        let is_young = self.failure.since.is_some_and(|at| facts.since(at) < facts.trial_ms());
+        self.is_troubled() && (self.serving.is_some() || is_young)
+    }
+
+    /// Returns what the log should say. Each start of a bot connects channels, which needs no entry.
+    pub(super) fn to_store(&self, facts: &Facts<'_>) -> Option<&Failure> {
+        let has_lasted =
+            self.failure.since.is_some_and(|at| facts.since(at) >= facts.proof_ms() / 2);
+        let is_news: bool = self.has_failed() || has_lasted || self.failure.awaits_reply.is_some();
+        (is_news || self.has_fled()).then_some(&self.failure)
+    }
+
+    /// Returns whether the log has yet to learn that the trial of the agent's move is over.
+    pub(super) fn has_passed_trial(&self, agent: &Agent) -> bool {
+        let placement = agent.placement.as_ref().filter(|it| !it.is_trial_over && !it.evicting);
+        !self.is_on_trial && placement.is_some() && has_moved(agent)
     }
 }

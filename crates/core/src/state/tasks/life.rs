@@ -12,7 +12,7 @@ use crate::{
 /// Pause after the first failed attempt, in milliseconds. Each further pause is four times as long.
 const FIRST_PAUSE_MS: u64 = 2_000;
 /// Longest pause between two attempts, in milliseconds.
-const PAUSE_MAX_MS: u64 = 600_000;
+pub(super) const PAUSE_MAX_MS: u64 = 600_000;
 /// Longest pause after a failed probe, in milliseconds.
 const PROBE_PAUSE_MAX_MS: u64 = 30_000;
 

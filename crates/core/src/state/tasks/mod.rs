@@ -149,9 +149,13 @@ impl State {
         let is_full = |batch| self.count_running_in(batch) >= task.terms.at_once;
         // The tasks of a batch end roughly in order, so the search from the back ends soonest.
         let mut after = task.terms.after.iter().rev().copied();
+        let is_from_wrong_clock = || {
+            task.not_before > now.plus_ms(2 * life::PAUSE_MAX_MS)
+                && self.rules() >= crate::rules::RULES_OF_CORRECTED_TIMES
+        };
         match () {
             () if task.deadline <= now => Some(Obstacle::Deadline),
-            () if task.not_before > now => Some(Obstacle::Pause),
+            () if task.not_before > now && !is_from_wrong_clock() => Some(Obstacle::Pause),
             () if task.id.batch().is_some_and(is_full) => Some(Obstacle::Batch),
             () => after
                 .find(|id| self.task(*id).is_some_and(Task::is_open))

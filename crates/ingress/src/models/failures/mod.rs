@@ -38,6 +38,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(10);
 /// Longest pause of a failing provider.
 const PAUSE_MAX: Duration = Duration::from_secs(120);
 
+/// Time for which the node reports a good call. The leader asks more often.
+const GOOD_CALL_KEPT: Duration = Duration::from_secs(10);
+
+/// Most good calls that the node reports, because agents choose the names of models.
+const GOOD_CALLS_MAX: usize = 1_024;
+
 /// Most failing models that the node remembers for a route, because agents choose the names.
 const MODELS_MAX: usize = 64;
 
@@ -181,6 +187,8 @@ type Runs = BTreeMap<RouteKey, BTreeMap<Scope, Run>>;
 /// The runs of failed calls on this node.
 pub(super) struct Failures {
     runs: Mutex<Runs>,
+    /// The time of the latest good call, by `fleet/route/model`.
+    good_calls: Mutex<BTreeMap<String, Instant>>,
     routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>,
     file: PathBuf,
     /// The content of the file; none until the daemon has read the file.
@@ -192,7 +200,13 @@ impl Failures {
         routes: watch::Receiver<Option<Arc<SetRoutesRequest>>>,
         file: PathBuf,
     ) -> Self {
-        Self { runs: Mutex::default(), routes, file, saved: Mutex::default() }
+        Self {
+            runs: Mutex::default(),
+            good_calls: Mutex::default(),
+            routes,
+            file,
+            saved: Mutex::default(),
+        }
     }
 
     fn runs(&self) -> MutexGuard<'_, Runs> {
@@ -204,6 +218,12 @@ impl Failures {
         if subject.is_for_search {
             return;
         }
+        let mut good_calls = self.good_calls.lock().expect("no holder panics");
+        if good_calls.len() < GOOD_CALLS_MAX && is_word(&subject.model) {
+            let Subject { agent, route, model, .. } = subject;
+            good_calls.insert(format!("{}/{route}/{model}", agent.fleet), Instant::now());
+        }
+        drop(good_calls);
         if let Some(runs) = self.runs().get_mut(&subject.key()) {
             runs.remove(&Scope::Route);
             runs.remove(&subject.model_scope());
@@ -321,6 +341,27 @@ impl Failures {
             *until = Instant::now() + trial.min(PAUSE_MAX);
         }
         is_over
+    }
+
+    /// Returns the number of calls in a row that each model has failed, by `fleet/route/model`.
+    pub(super) fn failed_calls(&self) -> BTreeMap<String, u32> {
+        let mut found: BTreeMap<String, u32> = BTreeMap::new();
+        for ((fleet, route, _), runs) in self.runs().iter() {
+            for (scope, run) in runs {
+                if let Scope::Model(model) = scope {
+                    found.insert(format!("{fleet}/{route}/{model}"), run.of_provider);
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the ages of the recent good calls in milliseconds, by `fleet/route/model`.
+    pub(super) fn good_call_ages_ms(&self) -> BTreeMap<String, u64> {
+        let mut good_calls = self.good_calls.lock().expect("no holder panics");
+        good_calls.retain(|_, at| at.elapsed() < GOOD_CALL_KEPT);
+        let age_ms = |at: &Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        good_calls.iter().map(|(model, at)| (model.clone(), age_ms(at))).collect()
     }
 
     /// Returns the problems in words, by `fleet/route` or by `fleet/route/agent`.

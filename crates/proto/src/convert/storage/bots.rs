@@ -17,6 +17,10 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         app_secret: secret_text(it.app_secret.as_ref()),
         verify_token: secret_text(it.verify_token.as_ref()),
         origins: it.origins.clone(),
+        title: it.title.clone(),
+        color: it.color.clone(),
+        greeting: it.greeting.clone(),
+        forget_after_s: it.forget_after_s,
     };
     let tools = |(name, it): &(String, BotTools)| {
         (name.clone(), wire::BotTools { route: it.route.to_string(), tools: it.tools.clone() })
@@ -62,6 +66,10 @@ fn get_channel(channel: wire::BotChannel) -> Result<BotChannel> {
         app_secret: secret(&channel.app_secret)?,
         verify_token: secret(&channel.verify_token)?,
         origins: channel.origins,
+        title: channel.title,
+        color: channel.color,
+        greeting: channel.greeting,
+        forget_after_s: channel.forget_after_s,
     })
 }
 

@@ -153,8 +153,10 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
             Wire::RevokeLease(wire::RevokeLease { node: o.node.0, epoch: o.epoch.0 })
         }
         Op::SetBans(o) => Wire::SetBans(health::put_bans(o)),
+        Op::NoteTroubles(o) => Wire::NoteTroubles(super::troubles::put_command(o)),
         Op::SetHealth(o) => Wire::SetHealth(health::put_command(o)),
         Op::RecordOutage(o) => Wire::RecordOutage(super::events::put_outage(o)),
+        Op::RecordNews(o) => Wire::RecordNews(super::events::put_record_news(o)),
         Op::SetSite(o) => Wire::SetSite(site::put_set(o)),
         Op::SetLoginSession(o) => Wire::SetLoginSession(site::put_set_session(o)),
         Op::RecordTold(o) => Wire::RecordTold(notifiers::put_record_told(o)),
@@ -604,8 +606,10 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
             epoch: Epoch(o.epoch),
         }),
         Wire::SetBans(o) => Op::SetBans(health::get_bans(o)?),
+        Wire::NoteTroubles(o) => Op::NoteTroubles(super::troubles::get_command(o)?),
         Wire::SetHealth(o) => Op::SetHealth(health::get_command(o)?),
         Wire::RecordOutage(o) => Op::RecordOutage(super::events::get_outage(o)),
+        Wire::RecordNews(o) => Op::RecordNews(super::events::get_record_news(o)?),
         Wire::SetSite(o) => Op::SetSite(site::get_set(o)?),
         Wire::SetLoginSession(o) => Op::SetLoginSession(site::get_set_session(o)?),
         Wire::RecordTold(o) => Op::RecordTold(notifiers::get_record_told(o)?),

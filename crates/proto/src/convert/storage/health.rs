@@ -2,13 +2,13 @@
 
 use fleet_core::{
     commands::{SetBans, SetHealth},
-    model::{AgentKind, Ban, Condition, Health},
+    model::{AgentKind, Ban, BanCount, Condition, Health},
 };
 use fleet_types::{NodeId, Timestamp};
 
 use super::{
-    Result, get_condition_kind, get_phase, get_standing, parse, put_condition_kind, put_phase,
-    put_standing,
+    Result, get_condition_kind, get_phase, get_standing, need, parse, put_condition_kind,
+    put_phase, put_standing,
 };
 use crate::storage as wire;
 
@@ -36,6 +36,7 @@ pub(super) fn put(health: &Health) -> Option<wire::Health> {
         probation_ms: health.probation_ms,
         standing: put_standing(health.standing),
         bans: health.bans.iter().map(put_ban).collect(),
+        ban_counts: health.ban_counts.iter().map(put_count).collect(),
         absent_since_ms: health.absent_since.map(|at| at.0),
     })
 }
@@ -50,6 +51,7 @@ pub(super) fn get(health: Option<wire::Health>) -> Result<Health> {
         probation_ms: health.probation_ms,
         standing: get_standing(health.standing)?,
         bans: health.bans.into_iter().map(get_ban).collect::<Result<_>>()?,
+        ban_counts: health.ban_counts.into_iter().map(get_count).collect::<Result<_>>()?,
         absent_since: health.absent_since_ms.map(Timestamp),
     })
 }
@@ -78,13 +80,26 @@ fn get_ban(ban: wire::Ban) -> Result<Ban> {
     })
 }
 
+fn put_count(BanCount { latest, count }: &BanCount) -> wire::BanCount {
+    wire::BanCount { latest: Some(put_ban(latest)), count: *count }
+}
+
+fn get_count(counted: wire::BanCount) -> Result<BanCount> {
+    Ok(BanCount { latest: get_ban(need("ban", counted.latest)?)?, count: counted.count })
+}
+
 pub(super) fn put_bans(set: &SetBans) -> wire::SetBans {
-    wire::SetBans { node: set.node.0, bans: set.bans.iter().map(put_ban).collect() }
+    wire::SetBans {
+        node: set.node.0,
+        bans: set.bans.iter().map(put_ban).collect(),
+        counts: set.counts.iter().map(put_count).collect(),
+    }
 }
 
 pub(super) fn get_bans(set: wire::SetBans) -> Result<SetBans> {
     Ok(SetBans {
         node: NodeId(set.node),
         bans: set.bans.into_iter().map(get_ban).collect::<Result<_>>()?,
+        counts: set.counts.into_iter().map(get_count).collect::<Result<_>>()?,
     })
 }

@@ -26,6 +26,7 @@ mod secret_commands;
 mod site;
 mod tasks;
 mod tell;
+mod troubles;
 mod usage;
 mod webhooks;
 mod writes;
@@ -136,6 +137,10 @@ coded!(put_cost, get_cost, core::Cost, "cost of a change",
     4 => core::Cost::Live);
 coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
     1 => core::HomeMode::Follow, 2 => core::HomeMode::Exact, 3 => core::HomeMode::Local);
+coded!(put_symptom, get_symptom, core::model::Symptom, "symptom",
+    0 => core::model::Symptom::None, 1 => core::model::Symptom::Connecting,
+    2 => core::model::Symptom::Unready, 3 => core::model::Symptom::Other,
+    4 => core::model::Symptom::Messages);
 coded!(put_writes_note, get_writes_note, core::commands::WritesNote, "note on writes",
     1 => core::commands::WritesNote::Uncopied, 2 => core::commands::WritesNote::Copied,
     3 => core::commands::WritesNote::Dismissed);

@@ -411,11 +411,13 @@ fn put_agent(a: &core::Agent) -> wire::AgentRecord {
             chosen: p.chosen.map(|node| node.0),
             home_node: p.home.map_or(0, |node| node.0),
             home_lost_ms: p.home_lost.0,
+            is_trial_over: p.is_trial_over,
         }),
         pending: a.pending.map_or(0, put_pending),
         evidence: Some(put_evidence(&a.evidence)),
         created_ms: a.created.0,
         revision: a.revision.0,
+        troubles: a.troubles.as_deref().map(super::troubles::put),
         writes: a.writes.as_deref().map(super::writes::put),
         streak: a.streak.as_deref().map(super::tasks::put_streak),
         former: a.former.map(|(node, generation)| wire::FormerPlacement {
@@ -455,6 +457,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
             home_number: super::writes::get_number(p.home_number),
             chosen: p.chosen.map(NodeId),
             home_lost: Timestamp(p.home_lost_ms),
+            is_trial_over: p.is_trial_over,
         })
     };
     Ok(core::Agent {
@@ -468,6 +471,7 @@ fn get_agent(a: wire::AgentRecord) -> Result<core::Agent> {
         placement: a.placement.map(placement).transpose()?,
         pending: if a.pending == 0 { None } else { Some(get_pending(a.pending)?) },
         evidence: get_evidence(a.evidence)?,
+        troubles: a.troubles.map(super::troubles::get).transpose()?.map(Box::new),
         writes: a.writes.map(super::writes::get).map(Box::new),
         streak: a.streak.map(super::tasks::get_streak).transpose()?.map(Box::new),
         former: a.former.map(|former| (NodeId(former.node), Generation(former.generation))),

@@ -232,3 +232,39 @@ fn one_hung_call_does_not_block_a_modest_budget() {
         }
     });
 }
+
+#[test]
+fn an_agent_leaves_a_node_whose_calls_the_provider_refuses_while_it_answers_another() {
+    run(async |bed| {
+        bed.join(fleet_proto::v1::Role::Worker).await;
+        let provider = Provider::start().await;
+        set_secret(bed, "key", KEY).await;
+        bed.create_fleet_with("f", fleet(&[("main", route(&provider))])).await;
+        let mut clients = Vec::new();
+        for agent in ["f/refused", "f/served"] {
+            let request = fleet_testbed::agent_request(agent, |it| it.model = "main/large".into());
+            bed.agents().create_agent(request).await.unwrap();
+            pass(2).await;
+            let is_first = bed.get_agent(agent).await.placement.unwrap().node == bed.node(1).name();
+            let node = bed.node(if is_first { 1 } else { 2 });
+            clients.push(node.for_agents().with_bearer(&node.key_of(agent)));
+        }
+        let refusal =
+            Reply(403, JSON, &[r#"{"error":{"code":"unsupported_country_region_territory"}}"#]);
+        provider.answer(refusal);
+        ask(&clients[0]).await.json(502);
+        pass(100).await;
+        assert_eq!(bed.get_agent("f/refused").await.former_placement, None, "the key may be bad");
+        for _ in 0..2 {
+            provider.answer(GOOD);
+            ask(&clients[1]).await.json(200);
+            pass(2).await;
+            provider.answer(refusal);
+            ask(&clients[0]).await.json(502);
+            pass(2).await;
+        }
+        pass(65).await;
+        assert!(bed.get_agent("f/refused").await.former_placement.is_some());
+        assert_eq!(bed.get_agent("f/served").await.former_placement, None);
+    });
+}

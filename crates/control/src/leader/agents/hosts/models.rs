@@ -138,6 +138,8 @@ impl Exchange<'_> {
             fleets: fleets.collect(),
             day: day.0,
             refusals_skip_fallbacks: state.compatibility().refusals_skip_fallbacks,
+            page_host: crate::auth::sealing::page_host(&self.leader.secrets.sealing, state)
+                .unwrap_or_default(),
         }
     }
 
@@ -160,6 +162,7 @@ impl Exchange<'_> {
         let meters = &self.leader.meters;
         meters.note_problem(self.node(), if is_needed { answer.problem } else { String::new() });
         meters.note_failing(self.node(), answer.failing_routes);
+        meters.refusals.note(self.node(), answer.failed_calls, answer.good_call_ages_ms);
         meters.note_shutdowns(self.node(), answer.shutdown_dates);
         self.leader.raft.read(|state| meters.note(state, self.node(), answer.counters));
         meters.note_reserved(self.node(), answer.reserved);

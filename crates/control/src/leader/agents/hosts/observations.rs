@@ -46,7 +46,9 @@ pub struct Observed {
     pub turns: crate::leader::tasks::Turns,
     /// The leader's actions on sick nodes.
     pub remedies: crate::leader::Remedies,
-    /// The reasons why the balance waits.
+    /// The moves that the leader wants.
+    pub moves: crate::leader::agents::requests::Moves,
+    /// The reason why the balance waits.
     pub balance: crate::leader::agents::balance::Hindrances,
 }
 
@@ -81,6 +83,7 @@ impl Observed {
     /// Forgets the reports of all hosts.
     pub(crate) fn clear(&self) {
         self.conditions.clear();
+        self.moves.clear();
         self.agents.lock().expect("no holder panics").clear();
         self.reported.lock().expect("no holder panics").clear();
         self.unreachable.lock().expect("no holder panics").clear();

@@ -12,7 +12,7 @@ use std::{
 use fleet_core::{
     Agent, HomeMode, Lifecycle, Node, NodeReport, NodeStatus, Schedulable, State,
     rules::RULES_OF_COPY_LISTS,
-    scheduler::{failover::new_keepers, keepers},
+    scheduler::{failover::new_keepers, keepers, rating::Objection},
 };
 use fleet_home::permission::{self, Permission};
 use fleet_proto::{
@@ -24,8 +24,7 @@ use fleet_types::{AgentId, Generation, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::{
-    Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, orders::Orders,
-    room::Rooms, setbacks::Objection,
+    Inner, REPORT_MAX, WISH_MAX, bursts::is_burst, index::NodesByAgent, orders::Orders, room::Rooms,
 };
 
 pub(super) fn is_up(state: &State, node: NodeId) -> bool {
@@ -57,6 +56,7 @@ struct Choice<'a, 'b> {
     state: &'a State,
     secret: &'b [u8],
     known: &'b Inner,
+    now: Timestamp,
     orders: Orders,
     with_orders: NodesByAgent,
     /// The lasting keeper of each agent.
@@ -105,7 +105,7 @@ impl<'a> Choice<'a, '_> {
     }
 
     fn objection(&self, node: NodeId, agent: &Agent, source: NodeId) -> Option<Objection> {
-        self.known.setbacks.objection(self.state, &agent.id, source, node)
+        self.known.setbacks.ways.rate(self.state, agent, Some(source), node, self.now)
     }
 
     /// Returns whether a node has a complete copy of an agent's HOME.
@@ -191,7 +191,7 @@ impl<'a> Choice<'a, '_> {
 
     /// Orders one copy of each HOME. Returns whether the copies of empty HOMEs wait for a burst.
     fn order_all(&mut self) -> bool {
-        let now: Timestamp = clock::now();
+        let now: Timestamp = self.now;
         let mut empty: Vec<(&Agent, NodeId)> = Vec::new();
         let state: &State = self.state;
         let mut missing: BTreeMap<NodeId, Vec<(&Agent, Option<NodeId>)>> = BTreeMap::new();
@@ -385,6 +385,7 @@ impl Inner {
             state,
             secret,
             known: self,
+            now: clock::now(),
             orders: BTreeMap::new(),
             with_orders: NodesByAgent::default(),
             chosen: BTreeMap::new(),

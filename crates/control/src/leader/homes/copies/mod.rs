@@ -226,8 +226,9 @@ impl Copies {
     }
 
     /// Forgets everything, because another node led before.
-    pub(crate) fn clear(&self, timers: &Timers) {
-        *self.inner() = Inner { timers: *timers, ..Inner::default() };
+    pub(crate) fn clear(&self, state: &State, timers: &Timers) {
+        let setbacks = setbacks::Setbacks::stored(state);
+        *self.inner() = Inner { timers: *timers, setbacks, ..Inner::default() };
     }
 
     /// Forgets what a host reported.

@@ -8,10 +8,14 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Agent, State, model::Standing};
+use fleet_core::{
+    Agent, State,
+    scheduler::rating::{Objection, Ways},
+};
 use fleet_home::SourceError;
 use fleet_proto::host::HomeReport;
-use fleet_types::{AgentId, NodeId};
+use fleet_runtime::clock;
+use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::{BEHIND_MS, Copies, Inner, keepers::source};
@@ -27,69 +31,30 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 const SLOW_PAUSE: Duration = Duration::from_secs(3);
 /// Age up to which an uncopied acknowledgement, or a report, describes the present.
 const RECENT: Duration = Duration::from_secs(8);
-/// Length of a first setback. Each further one doubles it, up to 64 times.
-const SETBACK: Duration = Duration::from_secs(600);
-const DOUBLINGS_MAX: u32 = 6;
-
-/// The reason against a node as the place of a copy. A later reason is worse.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Objection {
-    /// The node is sick or on probation.
-    Distrusted,
-    /// The node has not kept up, or cannot be asked for a round.
-    Late,
-    /// The node gets no orders, or cannot fetch the HOME.
-    Unreachable,
-}
 
 #[derive(Default)]
 pub(super) struct Setbacks {
-    /// Pairs of a node, and another node whose API it cannot reach.
-    blocked: BTreeSet<(NodeId, NodeId)>,
+    /// The blocked links and the setbacks. `agents/relocation.rs` brings the latter into the log.
+    pub(super) ways: Ways,
     /// Time since which each keeper has lagged.
     lagging: BTreeMap<(AgentId, NodeId), Instant>,
-    /// The end of the latest setback, and the number of all setbacks.
-    ends: BTreeMap<AgentId, BTreeMap<NodeId, (Instant, u32)>>,
     last_slow: Option<Instant>,
 }
 
 impl Setbacks {
-    fn has(&self, agent: &AgentId, node: NodeId) -> bool {
-        self.ends
-            .get(agent)
-            .and_then(|all| all.get(&node))
-            .is_some_and(|(end, _)| Instant::now() < *end)
+    pub(super) fn stored(state: &State) -> Self {
+        Self { ways: Ways::stored(state), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, agent: &AgentId, node: NodeId) {
-        if !self.has(agent, node) {
+        if self.ways.add_setback(agent, node, clock::now()) {
             tracing::warn!(%agent, node.id = node.0, "a node does not keep up with a HOME");
-            let all = self.ends.entry(agent.clone()).or_default();
-            let count = all.get(&node).map_or(0, |(_, count)| *count).min(DOUBLINGS_MAX);
-            all.insert(node, (Instant::now() + SETBACK * (1 << count), count + 1));
         }
     }
 
     /// Returns whether time alone can bring a setback.
     pub(super) fn are_pending(&self) -> bool {
         !self.lagging.is_empty()
-    }
-
-    pub(super) fn objection(
-        &self,
-        state: &State,
-        agent: &AgentId,
-        source: NodeId,
-        node: NodeId,
-    ) -> Option<Objection> {
-        let health = &state.nodes().get(&node)?.health;
-        if health.is_cut_off() || self.blocked.contains(&(node, source)) {
-            Some(Objection::Unreachable)
-        } else if self.has(agent, node) || self.blocked.contains(&(source, node)) {
-            Some(Objection::Late)
-        } else {
-            (health.standing != Standing::Trusted).then_some(Objection::Distrusted)
-        }
     }
 }
 
@@ -141,9 +106,10 @@ impl Inner {
     /// Gives setbacks to the keepers that have lagged for too long.
     pub(super) fn note_setbacks(&mut self, state: &State) {
         let earlier = std::mem::take(&mut self.setbacks.lagging);
-        self.setbacks.ends.retain(|_, all| all.values().any(|(end, _)| end.elapsed() < SETBACK));
+        let now: Timestamp = clock::now();
+        self.setbacks.ways.expire(now);
         for (id, keeper) in &self.succession.chosen {
-            let agent = state.agent(id).filter(|_| !self.setbacks.has(id, *keeper));
+            let agent = state.agent(id).filter(|_| !self.setbacks.ways.is_late(id, *keeper, now));
             let Some(patience) = agent.and_then(|it| self.patience(it, *keeper)) else { continue };
             let key = (id.clone(), *keeper);
             let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
@@ -162,9 +128,9 @@ impl Inner {
 impl Copies {
     /// Stores the pairs of a node, and another node whose API it cannot reach.
     pub(in crate::leader) fn note_blocked(&self, blocked: BTreeSet<(NodeId, NodeId)>) {
-        let setbacks = &mut self.inner().setbacks;
-        if setbacks.blocked != blocked {
-            setbacks.blocked = blocked;
+        let ways: &mut Ways = &mut self.inner().setbacks.ways;
+        if ways.blocked != blocked {
+            ways.blocked = blocked;
             self.keeper_needed.notify_one();
         }
     }
@@ -174,12 +140,23 @@ impl Copies {
         agent.placement.as_ref()?.home.filter(|_| !self.inner().has_arrived(agent))
     }
 
+    pub(in crate::leader) fn ways(&self) -> Ways {
+        self.inner().setbacks.ways.clone()
+    }
+
+    fn home_of(&self, state: &State, agent: &Agent) -> Option<NodeId> {
+        self.awaited_source(agent).or_else(|| source(state, agent))
+    }
+
+    /// Returns the worst objection to a node as the next node of an agent.
+    pub fn rate(&self, state: &State, agent: &Agent, node: NodeId) -> Option<Objection> {
+        let home: Option<NodeId> = self.home_of(state, agent);
+        self.inner().setbacks.ways.rate(state, agent, home, node, clock::now())
+    }
+
     /// Returns the nodes that an agent's HOME may not reach, the worst first.
     pub fn doubtful_nodes(&self, state: &State, agent: &Agent) -> Vec<NodeId> {
-        let home = self.awaited_source(agent).or_else(|| source(state, agent));
-        let setbacks = &self.inner().setbacks;
-        let blocked = setbacks.blocked.iter().filter(|(_, to)| Some(*to) == home).map(|it| it.0);
-        let late = setbacks.ends.get(&agent.id).into_iter().flat_map(BTreeMap::keys).copied();
-        blocked.chain(late.filter(|node| setbacks.has(&agent.id, *node))).collect()
+        let home: Option<NodeId> = self.home_of(state, agent);
+        self.inner().setbacks.ways.doubtful(state, agent, home, clock::now())
     }
 }

@@ -104,9 +104,10 @@ impl Inner {
 }
 
 impl Copies {
-    /// Returns whether an agent can move to a node now, because that node has a current copy of its
-    /// HOME, or gets no better one while the agent runs. Asks that node to keep its copy current.
-    pub(crate) fn is_ready(&self, agent: &Agent, to: NodeId) -> bool {
+    /// Asks a node to keep its copy of an agent's HOME current, and gives it a setback if it is
+    /// late. Returns whether the agent can move there now, because the copy is current, or gets no
+    /// better while the agent runs.
+    pub(crate) fn ask_for_copy(&self, agent: &Agent, to: NodeId) -> bool {
         if agent.spec.wants.home.mode() == HomeMode::Local {
             return true;
         }
@@ -171,7 +172,7 @@ impl Copies {
         if self.of(agent).iter().any(|it| it.report.bytes > DETOUR_BYTES_MAX) {
             return Detour::Closed;
         }
-        if self.is_ready(agent, to) {
+        if self.ask_for_copy(agent, to) {
             return Detour::Open;
         }
         let key = |node: u64| (agent.id.clone(), NodeId(node));
@@ -187,7 +188,7 @@ impl Copies {
     /// agent can move.
     pub async fn ready(&self, agent: &Agent, to: NodeId, limit: Duration) -> bool {
         let mut reports = self.reports.subscribe();
-        let ready = reports.wait_for(|_| self.is_ready(agent, to));
+        let ready = reports.wait_for(|_| self.ask_for_copy(agent, to));
         tokio::time::timeout(limit, ready).await.is_ok()
     }
 }

@@ -1,5 +1,5 @@
-//! Asks agents to leave their nodes, either for a drain, at the pace of that drain, or for balance,
-//! once the cluster has been calm for a while.
+//! Begins the moves that [`fleet_core::scheduler::moves`] plans, once their copies are current and
+//! their agents may stop. No other loop asks agents to leave their nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,18 +7,24 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
+    Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
     accepts_agents,
-    scheduler::{drain::drains_avoiding, rebalance::Arriving},
+    scheduler::{
+        moves::{self, Facts, Plan},
+        rebalance::Arriving,
+    },
 };
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::balance::Balance;
+use super::{
+    balance::Balance,
+    requests::{Delay, Requests},
+};
 use crate::leader::{
-    Copies, Leader, Observed, RETRY,
+    Leader, Observed, RETRY,
     driver::{Duty, Next, Rhythm, Topic},
 };
 
@@ -131,16 +137,6 @@ fn is_draining(state: &State) -> bool {
     drained.any(|node| state.placed_on(node.id).len() > 0)
 }
 
-/// Lets agents stay until their next nodes have current copies of their HOMEs.
-///
-/// An agent without a next node leaves at once, because the drain of its node is overdue.
-fn hold_back(copies: &Copies, state: &State, evict: &mut EvictAgents) {
-    evict.agents.retain(|eviction| {
-        let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else { return true };
-        copies.is_ready(agent, to)
-    });
-}
-
 /// The end of each drain's wait for idle moments, by the node and the deadline of the drain.
 #[derive(Default)]
 struct DrainWaits(BTreeMap<(NodeId, Option<Timestamp>), Instant>);
@@ -168,23 +164,89 @@ impl DrainWaits {
     }
 }
 
-/// Lets agents finish their work first. The drain of a node that is not `patient` waits only for
-/// tasks.
-fn spare_work(
-    observed: &Observed,
-    state: &State,
-    patient: &BTreeSet<NodeId>,
-    evict: &mut EvictAgents,
-) {
-    evict.agents.retain(|eviction| {
-        let Some(agent) = eviction.to.and(state.agent(&eviction.agent)) else { return true };
-        observed.turns.request_end_for_drain(state, agent, patient).is_none()
-    });
+/// The loop's memory from one pass to the next.
+struct Mover {
+    moved: OngoingMoves,
+    waits: DrainWaits,
+    balance: Balance,
+}
+
+/// The result of a pass.
+struct Pass {
+    commands: Vec<EvictAgents>,
+    /// True if moves are planned, whether they begin now or not.
+    has_plans: bool,
+    /// True if moves wait for room, which a silent node may have when it answers again.
+    awaits_node: bool,
+}
+
+impl Mover {
+    /// Orders the copy for a move, and returns why the move cannot begin yet.
+    fn prepare(
+        &mut self,
+        leader: &Leader,
+        state: &State,
+        patient: &BTreeSet<NodeId>,
+        (cause, agent, to): (Cause, &Agent, NodeId),
+    ) -> Option<Delay> {
+        if cause == Cause::Rebalance {
+            return self.balance.prepare(leader, state, agent, to);
+        }
+        // A node that never got the HOME has nothing to copy.
+        let lacks_home = cause == Cause::Failure && leader.copies.awaited_source(agent).is_some();
+        if !lacks_home && !leader.copies.ask_for_copy(agent, to) {
+            return Some(Delay::Copy(to));
+        }
+        // Only a drain waits for work, because the work of a failing agent fails or hangs.
+        let turns = (cause == Cause::Drain).then_some(&leader.observed.turns)?;
+        turns.request_end_for_drain(state, agent, patient).map(Delay::Work)
+    }
+
+    fn pass(&mut self, leader: &Leader, state: &State, is_calm: bool) -> Pass {
+        self.moved.add_leaving(state);
+        let arriving: Arriving = self.moved.arriving(state, &leader.observed);
+        let Requests { sick, failures } = leader.observed.moves.requests().clone();
+        let is_moving: bool =
+            failures.holds_balance || !arriving.is_empty() || state.on_the_move().next().is_some();
+        let progress = self.balance.progress(state, is_moving).filter(|_| is_calm);
+        let facts = Facts {
+            now: clock::now(),
+            silent: &leader.leases.suspected_lost(state, &leader.timing),
+            doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
+            sick: &sick,
+            failures: &failures,
+            arriving: &arriving,
+            balance: progress.as_ref(),
+        };
+        let mut plan: Plan = moves::plan(state, &facts);
+        if plan.has_balanced {
+            self.balance.note_plan(leader, state, &plan, is_moving);
+        }
+        let has_plans: bool = !plan.moves.is_empty();
+        let awaits_node: bool = !plan.waits.is_empty() && !facts.silent.is_empty();
+        let patient = self.waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
+        let has_copies: bool = leader.raft.rules() >= RULES_OF_HOME_COPIES;
+        let mut delays: Vec<(Cause, AgentId, Delay)> = Vec::new();
+        plan.moves.retain(|(cause, eviction)| {
+            // An agent without a next node leaves at once, because its drain is overdue.
+            let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else {
+                return true;
+            };
+            let delay =
+                has_copies.then(|| self.prepare(leader, state, &patient, (*cause, agent, to)));
+            delay.flatten().map(|why| delays.push((*cause, agent.id.clone(), why))).is_none()
+        });
+        delays.extend(plan.waits.drain(..).map(|(cause, id, why)| (cause, id, Delay::Plan(why))));
+        *leader.observed.moves.delays() = delays;
+        let commands: Vec<EvictAgents> = plan.commands();
+        commands.iter().for_each(|evict| self.moved.add_evicted(state, evict));
+        Pass { commands, has_plans, awaits_node }
+    }
 }
 
 pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new(
-    "moves for drains and balance",
-    &[Topic::Nodes, Topic::Agents, Topic::Fleets, Topic::Homes],
+    "moves of agents",
+    &[Topic::Nodes, Topic::Agents, Topic::Fleets, Topic::Homes, Topic::Requests],
 )
 .with_pause(PAUSE)
 .stretched(100, Duration::MAX);
@@ -192,42 +254,18 @@ pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new(
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let calm_after =
         Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
-    let mut moved = leader.raft.read(OngoingMoves::found);
+    let moved: OngoingMoves = leader.raft.read(OngoingMoves::found);
+    let mut mover = Mover { moved, waits: DrainWaits::default(), balance: Balance::new() };
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
-    let mut waits: DrainWaits = DrainWaits::default();
-    let mut balance = Balance::new();
     loop {
         let now = leader.raft.read(eligible_nodes);
         if now != seen {
             (seen, since) = (now, Instant::now());
-            balance = Balance::new();
+            mover.balance = Balance::new();
         }
-        let calm = since.elapsed() >= calm_after;
-        // Ask before the state is read. A second read inside the first one could wait for ever.
-        let homes_follow = leader.raft.rules() >= RULES_OF_HOME_COPIES;
-        let mut has_plans: bool = false;
-        let asked = leader.raft.read(|state| {
-            moved.add_leaving(state);
-            let arriving = moved.arriving(state, &leader.observed);
-            let doubtful = |agent: &Agent| leader.copies.doubtful_nodes(state, agent);
-            let mut asked = drains_avoiding(state, clock::now(), &arriving, &doubtful);
-            if homes_follow {
-                let patient: BTreeSet<NodeId> =
-                    waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
-                asked.iter_mut().for_each(|evict| hold_back(&leader.copies, state, evict));
-                asked.iter_mut().for_each(|it| spare_work(&leader.observed, state, &patient, it));
-            }
-            // Drain first. Both plans would count on the same free room, because neither knows of
-            // the other.
-            if calm && asked.is_empty() {
-                asked.extend(balance.pass(&leader, state, &arriving, homes_follow));
-            }
-            has_plans = !asked.is_empty();
-            asked.retain(|evict| !evict.agents.is_empty());
-            asked.iter().for_each(|evict| moved.add_evicted(state, evict));
-            asked
-        });
-        for evict in asked {
+        let is_calm: bool = since.elapsed() >= calm_after;
+        let pass: Pass = leader.raft.read(|state| mover.pass(&leader, state, is_calm));
+        for evict in pass.commands {
             let (agents, cause) = (evict.agents.len(), evict.cause);
             match duty.wait(leader.proposer.submit(Operation::EvictAgents(evict))).await {
                 Ok(_) => tracing::info!(agents, ?cause, "asked agents to leave their nodes"),
@@ -242,12 +280,12 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
             }
         }
         // No log entry announces a current copy or an idle moment.
-        let next = if has_plans {
+        let next = if pass.has_plans {
             Next::Deadline(duty.pause().min(PLANS_PAUSE_MAX))
         } else {
             let quiet = duty.quiet_for().min(since.elapsed().saturating_sub(calm_after));
-            let is_moving = !moved.0.is_empty() || leader.raft.read(is_draining);
-            Next::poll_if(is_moving || !balance.is_settled(quiet), POLL)
+            let is_moving = !mover.moved.0.is_empty() || leader.raft.read(is_draining);
+            Next::poll_if(is_moving || pass.awaits_node || !mover.balance.is_settled(quiet), POLL)
         };
         duty.rest(next).await;
     }
