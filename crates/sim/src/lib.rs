@@ -14,7 +14,7 @@
 //! leases.
 //!
 //! [`copies`] has acknowledgements and disks that go back, [`homes`] the names that agents inherit,
-//! and [`tasks`] the queues of agents.
+//! [`moves`] the failures and moves of agents, and [`tasks`] their queues.
 #![forbid(unsafe_code)]
 
 pub mod copies;
@@ -24,6 +24,7 @@ pub mod invariants;
 mod leader;
 pub mod lease;
 mod mistake;
+pub mod moves;
 mod node;
 mod quorum;
 pub mod tasks;

@@ -6,7 +6,7 @@ use fleet_core::{
     Admission, AgentDraft, AgentSpec, Command, CreateAgents, DeleteAgent, Desired, Drain,
     NodeStatus, Operation, ReleasePorts, Schedulable, SetAgentDesired, SetSchedulable, State,
     apply,
-    scheduler::{drain::drains, planner::Planner, rebalance},
+    scheduler::{moves, planner::Planner, rebalance},
 };
 use fleet_types::{
     AgentId, AgentName, Epoch, FleetName, LeaseProfile, LeaseTiming, NodeId, Timestamp,
@@ -375,12 +375,10 @@ impl World {
             self.commit(place);
         }
         if self.now_ms.is_multiple_of(LEAVE_MS) {
-            let drains = drains(&self.state, Timestamp(self.now_ms), &rebalance::Arriving::new());
-            for evict in drains.into_iter().chain(rebalance::automatic(
-                &self.state,
-                &rebalance::Arriving::new(),
-                &rebalance::Progress::default(),
-            )) {
+            let arriving = rebalance::Arriving::new();
+            let sound = moves::Facts::of_sound_cluster(Timestamp(self.now_ms), &arriving);
+            let facts = moves::Facts { balance: Some(&rebalance::Progress::default()), ..sound };
+            for evict in moves::plan(&self.state, &facts).commands() {
                 self.commit(Operation::EvictAgents(evict));
             }
         }

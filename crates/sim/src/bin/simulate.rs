@@ -11,6 +11,7 @@ use clap::Parser;
 use fleet_sim::{
     Broken, Mistake, Options, copies,
     lease::{self, AgentClass, Outcome},
+    moves,
 };
 
 /// Runs simulated worlds.
@@ -41,9 +42,12 @@ struct Args {
     /// each planted mistake is found. With --seed, print the story of that world.
     #[arg(long, conflicts_with = "leases")]
     copies: Option<u64>,
+    /// Do the same for worlds with failing agents, moves, elections and wrong clocks.
+    #[arg(long, conflicts_with_all = ["leases", "copies"])]
+    moves: Option<u64>,
 }
 
-/// Number of seeds within which each planted mistake about copies must be found.
+/// Number of seeds within which each planted mistake of a [`Kind`] must be found.
 const MISTAKE_SEEDS: u64 = 1_000;
 /// Most failed worlds that are printed for each promise.
 const FAILURES_SHOWN: usize = 20;
@@ -55,16 +59,19 @@ fn main() -> Result<()> {
     if let Some(count) = args.leases {
         return leases(seed, count);
     }
-    match args.copies {
-        Some(_) if args.seed.is_some() => return tell_story(seed),
-        Some(count) => return copy_worlds(seed, count),
-        None => {}
+    match (args.copies, args.moves) {
+        (Some(_), _) if args.seed.is_some() => return COPIES.tell_story(seed),
+        (_, Some(_)) if args.seed.is_some() => return MOVES.tell_story(seed),
+        (Some(count), _) => return COPIES.run_all(seed, count),
+        (_, Some(count)) => return MOVES.run_all(seed, count),
+        (None, None) => {}
     }
     let mut time = Duration::from_secs(args.seconds);
     if args.seed.is_none() {
-        let share = time / 3;
-        copy_worlds_for(seed, share)?;
-        time -= share;
+        let share = time / 4;
+        COPIES.run_for(seed, share)?;
+        MOVES.run_for(seed, share)?;
+        time -= 2 * share;
     }
     let end = Instant::now() + time;
     let (mut worlds, mut fences, mut entries) = (0_u64, 0, 0);
@@ -93,67 +100,94 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn replay(seed: u64, broken: &Broken) -> String {
-    format!("{}: {}\nreplay: cargo xtask sim --copies 1 --seed {seed}", broken.promise, broken.seen)
+type End = Result<copies::Tally, Broken>;
+
+/// A kind of worlds that tell stories, and have planted mistakes of the type `M`.
+struct Kind<M: 'static> {
+    name: &'static str,
+    run: fn(u64, Option<M>) -> End,
+    story: fn(u64, Option<M>) -> (Vec<String>, End),
+    mistakes: &'static [M],
 }
 
-fn tell_story(seed: u64) -> Result<()> {
-    let (story, end) = copies::story(seed, None);
-    println!("{}", story.join("\n"));
-    end.map_err(|broken| anyhow!("{}: {}", broken.promise, broken.seen))?;
-    println!("every promise held");
-    Ok(())
-}
+const COPIES: Kind<copies::Mistake> = Kind {
+    name: "copies",
+    run: copies::run,
+    story: copies::story,
+    mistakes: &copies::Mistake::ALL,
+};
+const MOVES: Kind<moves::Mistake> =
+    Kind { name: "moves", run: moves::run, story: moves::story, mistakes: &moves::Mistake::ALL };
 
-/// Runs worlds with copies until one breaks a promise or the time is over.
-fn copy_worlds_for(first: u64, time: Duration) -> Result<()> {
-    let began = Instant::now();
-    let mut worlds = 0;
-    while began.elapsed() < time {
-        let seed = first.wrapping_add(worlds);
-        if let Err(broken) = copies::run(seed, None) {
-            bail!(replay(seed, &broken));
+impl<M: Copy + std::fmt::Debug> Kind<M> {
+    fn replay(&self, seed: u64, broken: &Broken) -> String {
+        format!(
+            "{}: {}\nreplay: cargo xtask sim --{} 1 --seed {seed}",
+            broken.promise, broken.seen, self.name
+        )
+    }
+
+    fn tell_story(&self, seed: u64) -> Result<()> {
+        let (story, end) = (self.story)(seed, None);
+        println!("{}", story.join("\n"));
+        end.map_err(|broken| anyhow!("{}: {}", broken.promise, broken.seen))?;
+        println!("every promise held");
+        Ok(())
+    }
+
+    /// Runs worlds until one breaks a promise or the time is over.
+    fn run_for(&self, first: u64, time: Duration) -> Result<()> {
+        let began = Instant::now();
+        let mut worlds = 0;
+        while began.elapsed() < time {
+            let seed = first.wrapping_add(worlds);
+            if let Err(broken) = (self.run)(seed, None) {
+                bail!(self.replay(seed, &broken));
+            }
+            worlds += 1;
         }
-        worlds += 1;
+        println!("{worlds} worlds with {}: every promise held", self.name);
+        Ok(())
     }
-    println!("{worlds} worlds with copies: every promise held");
-    Ok(())
-}
 
-/// Runs `count` worlds with copies, and then looks for each planted mistake.
-fn copy_worlds(first: u64, count: u64) -> Result<()> {
-    let began = Instant::now();
-    let seeds = |count: u64| (0..count).map(move |k| first.wrapping_add(k));
-    let mut tally = copies::Tally::default();
-    let mut failures: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for seed in seeds(count) {
-        match copies::run(seed, None) {
-            Ok(world) => tally.add(&world),
-            Err(broken) => failures.entry(broken.promise).or_default().push(replay(seed, &broken)),
+    /// Runs `count` worlds, and then looks for each planted mistake.
+    fn run_all(&self, first: u64, count: u64) -> Result<()> {
+        let began = Instant::now();
+        let seeds = |count: u64| (0..count).map(move |k| first.wrapping_add(k));
+        let mut tally = copies::Tally::default();
+        let mut failures: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for seed in seeds(count) {
+            match (self.run)(seed, None) {
+                Ok(world) => tally.add(&world),
+                Err(broken) => {
+                    failures.entry(broken.promise).or_default().push(self.replay(seed, &broken))
+                }
+            }
         }
+        for (what, count) in &tally.0 {
+            println!("{count:10} {what}");
+        }
+        for (promise, worlds) in &failures {
+            println!("{} worlds broke the promise \"{promise}\"", worlds.len());
+            worlds.iter().take(FAILURES_SHOWN).for_each(|world| println!("{world}"));
+        }
+        let failed: usize = failures.values().map(Vec::len).sum();
+        let took = began.elapsed().as_secs_f64();
+        println!("{count} worlds in {took:.1} s from seed {first}: {failed} failed");
+        if failed > 0 {
+            bail!("{failed} worlds broke a promise");
+        }
+        for mistake in self.mistakes.iter().copied() {
+            let mut worlds = seeds(MISTAKE_SEEDS).zip(1..);
+            let found =
+                worlds.find_map(|(seed, n)| Some((n, (self.run)(seed, Some(mistake)).err()?)));
+            let Some((n, broken)) = found else {
+                bail!("{mistake:?} was not found in {MISTAKE_SEEDS} worlds");
+            };
+            println!("{mistake:?}: world {n} broke the promise \"{}\"", broken.promise);
+        }
+        Ok(())
     }
-    for (what, count) in &tally.0 {
-        println!("{count:10} {what}");
-    }
-    for (promise, worlds) in &failures {
-        println!("{} worlds broke the promise \"{promise}\"", worlds.len());
-        worlds.iter().take(FAILURES_SHOWN).for_each(|world| println!("{world}"));
-    }
-    let failed: usize = failures.values().map(Vec::len).sum();
-    let took = began.elapsed().as_secs_f64();
-    println!("{count} worlds in {took:.1} s from seed {first}: {failed} failed");
-    if failed > 0 {
-        bail!("{failed} worlds broke a promise");
-    }
-    for mistake in copies::Mistake::ALL {
-        let mut worlds = seeds(MISTAKE_SEEDS).zip(1..);
-        let found = worlds.find_map(|(seed, n)| Some((n, copies::run(seed, Some(mistake)).err()?)));
-        let Some((n, broken)) = found else {
-            bail!("{mistake:?} was not found in {MISTAKE_SEEDS} worlds");
-        };
-        println!("{mistake:?}: world {n} broke the promise \"{}\"", broken.promise);
-    }
-    Ok(())
 }
 
 /// Counts the results of several runs.

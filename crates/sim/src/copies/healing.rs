@@ -73,7 +73,6 @@ impl World {
             leader: node_id(leader),
             lease_end: now.plus_ms(TIMING.lease_ms),
             acknowledges_directly: &|_| false,
-            doubtful: &|_| Vec::new(),
         };
         for (id, remedy) in healing::plan(&self.state, &facts) {
             let node = index_of(id);

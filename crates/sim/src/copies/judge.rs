@@ -153,7 +153,11 @@ impl World {
         let account = &self.accounts[agent];
         let is_accepted = account.is_accepted && class == AgentClass::Sticky;
         let offered = union(account.offered) & missing;
-        if !offered.is_empty() {
+        // Neither of two lines of a HOME has all writes if each has acknowledged some of its own.
+        let regained = self.machines[node].disk[agent].in_home() & account.lost;
+        if !offered.is_empty() && !regained.is_empty() && account.is_named {
+            self.tally.count("excused: a named choice between two lines with acknowledged writes");
+        } else if !offered.is_empty() {
             let seen = format!("the {class} a{agent} goes on without {offered}");
             self.fail("no write is lost while a reachable node has it", seen);
         } else if account.is_named {

@@ -174,7 +174,6 @@ impl World {
             leader: self.machines[(node + 1) % NODES].id,
             lease_end: START,
             acknowledges_directly: &|_| false,
-            doubtful: &|_| Vec::new(),
         };
         healing::plan(diagnosed.unwrap(), &facts).remove(&id).unwrap_or_default()
     }

@@ -1,0 +1,128 @@
+//! Imitates the nodes: their agents start, get messages, fail and stop.
+
+use fleet_core::{
+    Agent, ConfirmStopped, Operation, ReleasePorts,
+    scheduler::{
+        condition::{self, Facts, Failing, Phase, Reason},
+        planner::Planner,
+        relocation::Service,
+    },
+};
+use fleet_types::{Generation, NodeId, StateNumber};
+use rand::Rng;
+
+use super::{Mistake, World};
+
+/// Number of failed messages in a row from which on a host reports them.
+const FAILURES_MIN: u32 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Defect {
+    Crashes,
+    FailsMessages,
+}
+
+/// An agent on its present node.
+pub(super) struct Process {
+    node: NodeId,
+    generation: Generation,
+    ready_ms: u64,
+    /// Chance of a message in each step.
+    traffic: f64,
+    /// The daemon's memory of the messages.
+    failed: u32,
+    has_replied: bool,
+    /// Time since which the agent is known to fail here.
+    pub(super) failing_ms: Option<u64>,
+}
+
+impl World {
+    pub(super) fn defect_of(&self, agent: &Agent, node: NodeId) -> Option<Defect> {
+        let own = self.broken.as_ref().filter(|(id, _)| *id == agent.id).map(|(_, it)| *it);
+        own.or_else(|| self.defects.get(&(node, agent.id.fleet.clone())).copied())
+    }
+
+    pub(super) fn restart_daemon(&mut self, node: NodeId) {
+        self.tell(|| format!("FAULT the daemon of node {node} restarts"));
+        for id in self.state.placed_on(node) {
+            if let Some(process) = self.processes.get_mut(id) {
+                process.failed = 0;
+                process.has_replied = false;
+            }
+        }
+    }
+
+    pub(super) fn run_hosts(&mut self) {
+        let leaving: Vec<Agent> = self.state.on_the_move().cloned().collect();
+        for agent in leaving {
+            if self.rng.random() {
+                self.confirm_stop(&agent);
+            }
+        }
+        for agent in self.state.agents().values() {
+            let Some(placement) = &agent.placement else { continue };
+            let defect: Option<Defect> = self.defect_of(agent, placement.node);
+            if self.processes.get(&agent.id).is_none_or(|it| it.generation != agent.generation) {
+                // An agent stays on its node if its next node has closed meanwhile.
+                let earlier = self.processes.get(&agent.id).filter(|it| it.node == placement.node);
+                let process = Process {
+                    node: placement.node,
+                    generation: agent.generation,
+                    ready_ms: self.now_ms + self.rng.random_range(0..20_000),
+                    traffic: [0.02, 0.5, 1.0][self.rng.random_range(0..3)],
+                    failed: 0,
+                    has_replied: false,
+                    failing_ms: earlier.and_then(|it| it.failing_ms),
+                };
+                self.processes.insert(agent.id.clone(), process);
+            }
+            let process = self.processes.get_mut(&agent.id).filter(|it| it.ready_ms <= self.now_ms);
+            let Some(process) = process else { continue };
+            if self.rng.random_bool(process.traffic) {
+                process.failed += u32::from(defect.is_some());
+                process.has_replied |= defect.is_none();
+            }
+            if defect == Some(Defect::Crashes) || process.failed >= FAILURES_MIN {
+                process.failing_ms.get_or_insert(self.now_ms);
+            }
+        }
+    }
+
+    fn confirm_stop(&mut self, agent: &Agent) {
+        let Some(placement) = &agent.placement else { return };
+        // Two agents that swap nodes wait for each other's room.
+        let Some(next) = Planner::beside_moves(&self.state).arrive(agent) else { return };
+        let node: NodeId = placement.node;
+        let epoch = self.state.nodes()[&node].epoch;
+        self.tell(|| format!("{} arrives on node {next}", agent.id));
+        self.commit(Operation::ConfirmStopped(ConfirmStopped {
+            agent: agent.id.clone(),
+            generation: agent.generation,
+            node,
+            epoch,
+            next: Some(next),
+            has_not_arrived: false,
+            home_number: StateNumber::default(),
+        }));
+        let blocks = self.state.quarantined(node).map(|kept| kept.block).collect();
+        self.commit(Operation::ReleasePorts(ReleasePorts { node, epoch, blocks }));
+    }
+
+    /// Returns what the leader concludes from the host's report on an agent.
+    pub(super) fn service(&self, agent: &Agent) -> Service {
+        let process = self.processes.get(&agent.id).filter(|it| it.ready_ms <= self.now_ms);
+        let Some((process, placement)) = process.zip(agent.placement.as_ref()) else {
+            return Service::Unknown;
+        };
+        let crashes: bool = self.defect_of(agent, placement.node) == Some(Defect::Crashes);
+        let failing =
+            Failing { count: process.failed, at: self.calendar, reason: Reason::MessagesFailing };
+        let facts = Facts {
+            phase: if crashes { Phase::BackingOff } else { Phase::Ready },
+            failing: (process.failed >= FAILURES_MIN).then_some(failing),
+            has_replied: Some(process.has_replied || self.mistake == Some(Mistake::TrustsSilence)),
+            ..Facts::default()
+        };
+        Service::of(&condition::condition(&self.state, agent, &facts, self.calendar), false)
+    }
+}

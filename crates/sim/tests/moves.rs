@@ -1,0 +1,41 @@
+//! Simulates failing agents and moves with fixed seeds, and proves that the judge can fail.
+
+use fleet_sim::{
+    copies::Tally,
+    moves::{Mistake, run, story},
+};
+
+#[test]
+fn every_promise_holds() {
+    let mut tally = Tally::default();
+    for seed in 0..200 {
+        let replay = |broken| panic!("{broken:?}; replay: cargo xtask sim --moves 1 --seed {seed}");
+        tally.add(&run(seed, None).unwrap_or_else(replay));
+    }
+    for cause in ["from sick nodes", "of failing agents", "for drains", "for balance"] {
+        assert!(tally.0.contains_key(format!("moves {cause}").as_str()), "{cause}: {tally:?}");
+    }
+    assert!(tally.0.contains_key("bans"), "{tally:?}");
+}
+
+#[test]
+fn every_planted_mistake_is_found() {
+    for mistake in Mistake::ALL {
+        let promise = match mistake {
+            Mistake::PlansApart => "no room is promised twice",
+            Mistake::ForgetsFailures => "a failing agent finds a node on which it serves",
+            Mistake::TrustsSilence => "only a node that fails agents gets a ban",
+            Mistake::CountsByCalendar => "only a lasting failure moves an agent",
+        };
+        let breaks = |seed| run(seed, Some(mistake)).is_err_and(|it| it.promise == promise);
+        assert!((0..1_000).any(breaks), "{mistake:?} was not found");
+    }
+}
+
+#[test]
+fn a_seed_replays_its_story() {
+    let (lines, end) = story(7, None);
+    assert!(lines.len() > 10, "{lines:?}");
+    assert_eq!(lines, story(7, None).0);
+    assert_eq!(end.ok(), run(7, None).ok(), "telling the story changes it");
+}
