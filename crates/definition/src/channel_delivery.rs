@@ -46,6 +46,7 @@ pub(crate) fn read(
         report[key].as_u64().or_else(rounded).unwrap_or(0)
     };
     let count = |key: &str| u32::try_from(number(key)).unwrap_or(u32::MAX);
+    let text = |key: &str| quote(report[key].as_str().unwrap_or_default());
     let mut delivery = ChannelDelivery {
         promised: report["promised"] == true,
         unanswered: count("unanswered"),
@@ -54,6 +55,8 @@ pub(crate) fn read(
         counts: report.get("counts").map(read_counts),
         waiting_guests: count("waiting_guests"),
         wait_time: known_time(number("wait_ms")).map(timestamp),
+        damaged_file: text("damaged_file"),
+        account_fault: text("account_fault"),
         ..ChannelDelivery::default()
     };
     if delivery.unanswered > 0 {
@@ -62,7 +65,7 @@ pub(crate) fn read(
         let progress = Timestamp(now.0.saturating_sub(stalled_ms) / 1_000 * 1_000);
         delivery.progress_time = Some(timestamp(progress));
         delivery.overdue = stalled_ms >= STALL_MAX_MS;
-        delivery.detail = quote(report["detail"].as_str().unwrap_or_default());
+        delivery.detail = text("detail");
         delivery.set_cause(match report["cause"].as_str() {
             Some("turn") => Cause::Turn,
             Some("send") => Cause::Send,
@@ -78,6 +81,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_words_of_a_gateway_are_quoted() {
+        let report = json!({"damaged_file": "a", "account_fault": "b"});
+        let read = read(&report, Timestamp(5), str::to_uppercase);
+        assert_eq!([read.damaged_file, read.account_fault], ["A", "B"]);
+    }
 
     #[test]
     fn only_a_waiting_message_without_progress_is_overdue() {

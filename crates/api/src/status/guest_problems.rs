@@ -56,11 +56,33 @@ fn judge(channel: &ChannelStatus) -> Option<(String, &'static str)> {
     (chats > 0).then(|| (format!("in {chats} {noun} on {}, {finding}", channel.name), action))
 }
 
-pub(super) fn of_agent(observed: &Observed, agent: &Agent) -> Option<Problem> {
-    agent.spec.bot.as_ref().filter(|_| agent.desired == Desired::Running)?;
-    let (finding, action) =
-        observed.report_on(agent, |it| it.channels.iter().find_map(judge))??;
-    Some(problem("GUESTS_UNANSWERED", format!("agent {}: {finding}", agent.id), action))
+fn damaged_file(channel: &ChannelStatus) -> Option<(String, &'static str)> {
+    let file = &channel.delivery.as_ref().filter(|it| !it.damaged_file.is_empty())?.damaged_file;
+    Some((
+        format!("it cannot read ~/{file}, which may hold a message, an answer or a block"),
+        "read the file with `fleet-cluster agent exec`, do by hand what it has lost, and delete it",
+    ))
+}
+
+fn account_fault(channel: &ChannelStatus) -> Option<(String, &'static str)> {
+    let fault = &channel.delivery.as_ref().filter(|it| !it.account_fault.is_empty())?.account_fault;
+    Some((
+        format!("on {}, {fault}", channel.name),
+        "correct the account at the service; a delivered answer or an hour ends this",
+    ))
+}
+
+pub(super) fn of_agent(observed: &Observed, agent: &Agent) -> [Option<Problem>; 3] {
+    let find = |reason, look: fn(&ChannelStatus) -> Option<(String, &'static str)>| {
+        let found = || observed.report_on(agent, |it| it.channels.iter().find_map(look))?;
+        let (finding, action) = (agent.desired == Desired::Running).then(found)??;
+        Some(problem(reason, format!("agent {}: {finding}", agent.id), action))
+    };
+    [
+        agent.spec.bot.as_ref().and_then(|_| find("GUESTS_UNANSWERED", judge)),
+        find("INBOX_DAMAGED", damaged_file),
+        find("CHANNEL_ACCOUNT_FAULT", account_fault),
+    ]
 }
 
 /// Returns whether a bot sends its voice notes to `ROUTE/MODEL`.

@@ -90,7 +90,12 @@ fn the_status_names_an_ending_model_and_a_chat_of_apologies() {
             report.channels = vec![v1::ChannelStatus {
                 name: "telegram".into(),
                 state: v1::channel_status::State::Connected.into(),
-                delivery: Some(v1::ChannelDelivery { counts: Some(counts), ..Default::default() }),
+                delivery: Some(v1::ChannelDelivery {
+                    counts: Some(counts),
+                    damaged_file: "inbox/1.damaged".into(),
+                    account_fault: "nobody pays".into(),
+                    ..Default::default()
+                }),
                 ..Default::default()
             }];
         });
@@ -99,6 +104,9 @@ fn the_status_names_an_ending_model_and_a_chat_of_apologies() {
         sleep(Duration::from_secs(3)).await;
         assert!(bed.problem("MODEL_ENDS").await.unwrap().message.contains("2099-01-14"));
         assert!(bed.problem("GUESTS_UNANSWERED").await.unwrap().message.contains("apologies"));
+        assert!(bed.problem("INBOX_DAMAGED").await.unwrap().message.contains("~/inbox/1.damaged"));
+        let fault = bed.problem("CHANNEL_ACCOUNT_FAULT").await.unwrap();
+        assert!(fault.message.ends_with("on telegram, nobody pays"), "{fault:?}");
         apply(bed, &provider, "model: main/new").await.unwrap();
         assert_eq!(bed.problem("MODEL_ENDS").await, None);
     });

@@ -69,6 +69,16 @@ fn refused(channel: &ChannelStatus) -> Option<String> {
     Some(format!("{count} {noun} on {}, given up for good", channel.name))
 }
 
+fn faults(channel: &ChannelStatus) -> Option<String> {
+    let delivery = channel.delivery.as_ref()?;
+    let all = [
+        (format!("on {}, ", channel.name), &delivery.account_fault),
+        ("cannot read ~/".into(), &delivery.damaged_file),
+    ];
+    let found = all.into_iter().filter(|it| !it.1.is_empty()).map(|(start, it)| start + it);
+    Some(Vec::from_iter(found).join("; ")).filter(|it| !it.is_empty())
+}
+
 fn without_promise(channel: &ChannelStatus) -> Option<String> {
     match &channel.delivery {
         _ if channel.state() == channel_status::State::Off => None,
@@ -79,7 +89,7 @@ fn without_promise(channel: &ChannelStatus) -> Option<String> {
 }
 
 /// Returns the lines for `agent get`.
-pub fn lines(agent: &Agent) -> [(&'static str, String); 5] {
+pub fn lines(agent: &Agent) -> [(&'static str, String); 6] {
     let each = |describe: fn(&ChannelStatus) -> Option<String>| {
         agent.channels.iter().filter_map(describe).collect::<Vec<_>>().join("; ")
     };
@@ -88,6 +98,7 @@ pub fn lines(agent: &Agent) -> [(&'static str, String); 5] {
         ("received", each(received)),
         ("unanswered", each(unanswered)),
         ("refused", each(refused)),
+        ("faults", each(faults)),
         ("no promise", each(without_promise)),
     ]
 }
