@@ -4,7 +4,7 @@
 //! turn goes on after a restart of the daemon or on another node.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
@@ -35,7 +35,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 const TURN_SECONDS_MAX: u64 = 3_600;
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-type Calls = BTreeMap<String, BTreeSet<String>>;
+/// The tools that a test has called, each with whether one of its calls has succeeded.
+type Called = BTreeMap<String, bool>;
+type Calls = BTreeMap<String, Called>;
 
 /// Returns the tools that the running tests have called, by the last part of their conversations.
 fn calls() -> MutexGuard<'static, Calls> {
@@ -52,12 +54,21 @@ impl Drop for Recording {
     }
 }
 
+fn record(conversation: &str, tool: &str, has_succeeded: bool) {
+    if let Some(recorded) = calls().get_mut(conversation.rsplit('-').next().unwrap_or_default()) {
+        *recorded.entry(tool.into()).or_default() |= has_succeeded;
+    }
+}
+
+/// Records that a tool has given a test a result that is no error.
+pub fn note_success(conversation: &str, tool: &str) {
+    record(conversation, tool, true);
+}
+
 /// Returns whether a conversation is a test, and then records the call of a tool.
 pub fn note_call(conversation: &str, tool: &str) -> bool {
     let name = conversation.rsplit(':').next().unwrap_or_default();
-    if let Some(recorded) = calls().get_mut(name.rsplit('-').next().unwrap_or_default()) {
-        recorded.insert(tool.into());
-    }
+    record(name, tool, false);
     name.starts_with(TEST_SESSION) || name.starts_with(TEST_UUID)
 }
 
@@ -83,25 +94,24 @@ pub(super) async fn ask(
 }
 
 /// Returns the unmet demands of a test.
-fn judge(test: &BotTest, reply: &str, called: &BTreeSet<String>) -> Vec<String> {
+fn judge(test: &BotTest, reply: &str, called: &Called) -> Vec<String> {
     // Models write no-break spaces before a currency, and stars around a price.
     let plain = |text: &str| {
         Vec::from_iter(text.replace('*', "").split_whitespace()).join(" ").to_lowercase()
     };
     let reply = plain(reply);
     let has = |words: &&String| reply.contains(&plain(words));
-    let was_called = |tool: &&String| called.contains(*tool);
+    let was_called = |tool: &&String| called.contains_key(*tool);
     let mut unmet = Vec::new();
     unmet.extend(
         test.contains.iter().filter(|it| !has(it)).map(|it| format!("the answer lacks {it:?}")),
     );
     unmet.extend(test.lacks.iter().filter(has).map(|it| format!("the answer has {it:?}")));
-    unmet.extend(
-        test.calls
-            .iter()
-            .filter(|it| !was_called(it))
-            .map(|it| format!("the bot does not call {it}")),
-    );
+    unmet.extend(test.calls.iter().filter_map(|it| match called.get(it) {
+        None => Some(format!("the bot does not call {it}")),
+        Some(false) => Some(format!("each call of {it} fails")),
+        Some(true) => None,
+    }));
     unmet
         .extend(test.never_calls.iter().filter(was_called).map(|it| format!("the bot calls {it}")));
     unmet
@@ -138,7 +148,7 @@ pub(crate) async fn run(
     for test in &bot.tests {
         let id = format!("{:012x}", rand::random::<u64>() >> 16);
         let _recording = Recording(id.clone());
-        calls().insert(id.clone(), BTreeSet::new());
+        calls().insert(id.clone(), Called::new());
         let variables = variables
             .clone()
             .with("text", &test.message)
@@ -159,7 +169,7 @@ pub(crate) async fn run(
         results.push(BotTestResult {
             message: test.message.clone(),
             reply,
-            calls: called.into_iter().collect(),
+            calls: called.into_keys().collect(),
             failure,
         });
     }
@@ -190,8 +200,20 @@ mod tests {
             never_calls: vec!["book".into()],
             ..BotTest::default()
         };
-        assert!(judge(&test, "**3**\u{a0}€", &["find".into()].into()).is_empty());
-        assert_eq!(judge(&test, "Free!", &["book".into()].into()).len(), 4);
+        assert!(judge(&test, "**3**\u{a0}€", &[("find".into(), true)].into()).is_empty());
+        assert_eq!(judge(&test, "Free!", &[("book".into(), false)].into()).len(), 4);
+    }
+
+    #[test]
+    fn a_demanded_tool_must_succeed_once() {
+        let test = BotTest { calls: vec!["find".into()], ..BotTest::default() };
+        let conversation = format!("agent:main:{TEST_SESSION}-1");
+        calls().insert("1".into(), Called::new());
+        note_call(&conversation, "find");
+        assert_eq!(judge(&test, "Sorry", &calls()["1"]), ["each call of find fails"]);
+        note_success(&conversation, "find");
+        note_call(&conversation, "find");
+        assert!(judge(&test, "Found", &calls()["1"]).is_empty());
     }
 
     #[test]
