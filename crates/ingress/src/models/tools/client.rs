@@ -12,7 +12,9 @@ use fleet_client::outbound::Options;
 use fleet_proto::{convert::bot_tools::server_path, host::FleetRoutes, v1::BotTools};
 use fleet_types::AgentId;
 use futures::{StreamExt, stream::BoxStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header, response::Parts,
+};
 use http_body_util::{BodyExt, Limited};
 use rmcp::{
     RoleClient, ServiceError,
@@ -128,6 +130,21 @@ impl Link {
     }
 }
 
+/// Puts an answer that is no success into words.
+fn why_refused(head: &Parts) -> String {
+    let texts = |name| head.headers.get_all(name).into_iter().filter_map(|it| it.to_str().ok());
+    let status = head.status;
+    if texts(header::WWW_AUTHENTICATE).any(|it| it.contains("resource_metadata")) {
+        format!("answers {status} and asks for OAuth, but a route can send only a fixed key")
+    } else if let Some(place) = texts(header::LOCATION).next() {
+        // A query may repeat a key.
+        let place = place.split('?').next().unwrap_or_default();
+        format!("answers {status} and points to {place:.200}")
+    } else {
+        format!("answers {status}")
+    }
+}
+
 impl StreamableHttpClient for Link {
     type Error = io::Error;
 
@@ -145,7 +162,7 @@ impl StreamableHttpClient for Link {
         let session = text(SESSION_HEADER).map(String::from);
         let body = body.map_err(io::Error::other).boxed_unsync();
         if !head.status.is_success() {
-            Err(self.fault(format!("answers {}", head.status)))
+            Err(self.fault(why_refused(&head)))
         } else if !matches!(message, ClientJsonRpcMessage::Request(_)) {
             Ok(StreamableHttpPostResponse::Accepted)
         } else if text("content-type").is_some_and(|it| it.starts_with("text/event-stream")) {
@@ -270,5 +287,23 @@ impl Server {
             }
         };
         self.noted(link.finish(end, work).await).map(|it| as_text(&it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_oauth_or_the_new_address() {
+        for (status, name, value, end) in [
+            (401, "www-authenticate", "Bearer resource_metadata=\"/meta\"", "only a fixed key"),
+            (401, "www-authenticate", "Bearer", "401 Unauthorized"),
+            (307, "location", "/mcp/?key=1", "points to /mcp/"),
+        ] {
+            let answer = Response::builder().status(status).header(name, value).body(()).unwrap();
+            let why = why_refused(&answer.into_parts().0);
+            assert!(why.ends_with(end), "{why}");
+        }
     }
 }
