@@ -109,6 +109,14 @@ test("a stored wait, notice and hand-back are read again", () => {
   assert.deepEqual(JSON.parse(read), [1, ["notice"], ["agent:main:telegram:direct:12"]]);
 });
 
+test("the stored mark of a refused answer is read again", () => {
+  fs.cpSync(`${ROOT}/cluster-tests/fixtures/openclaw-refused-1`, `${STORE}/refused`, { recursive: true });
+  const script = `require("./unsent.cjs")
+    .markRefused("chat", [{ author: "bot", text: "A1", at_ms: 1798980000000 }])[0].undelivered`;
+  const read = execFileSync(process.execPath, ["--print", script], { cwd: TUNING, env: { HOME } });
+  assert.equal(String(read), "failed\n");
+});
+
 test("a failed write ends the gateway, unless the disk still takes smaller writes", () => {
   const record = 'new (require("./records.cjs").Records)("a").put({ id: "x".repeat(2e6) })';
   const row = `require("./failed-disk.cjs").watchDatabases("${HOME}");

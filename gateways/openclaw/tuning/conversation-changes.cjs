@@ -71,4 +71,4 @@ function register(api) {
   if (BOT.forget_after_s) api.on("gateway_start", () => retention.start(inOrder));
 }
 
-module.exports = { register };
+module.exports = { inOrder, register };

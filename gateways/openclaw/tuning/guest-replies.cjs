@@ -166,12 +166,19 @@ function checkMessage({ to, metadata }, { channelId }) {
   return { content: BOT.apology };
 }
 
+/** @type {(content: unknown) => string} */
+const textIn = (content) =>
+  (Array.isArray(content) ? content : []).map((it) => (it.type === "text" ? it.text : "")).join("");
+/** @type {(text: string) => string} Either of the two tags may be missing. */
+const withoutReasoning = (text) => text.replace(/<(think|thinking|thought)>.*?<\/\1>/gs, "")
+  .split(/<\/(?:think|thinking|thought)>/).at(-1).split(/<(?:think|thinking|thought)>/)[0];
+
 /** @type {(event: { message: any }, context: { sessionKey?: string }) => void} */
 function noteMessage({ message: { role, provider, stopReason, content } }, { sessionKey }) {
   // OpenClaw also writes its own texts into a transcript, as the provider "openclaw".
   const isOfModel = role === "assistant" && provider !== "openclaw" && stopReason !== "error";
-  if (!isOfModel || !sessionKey || !Array.isArray(content)) return;
-  modelTexts().add(sessionKey, content.map((it) => (it.type === "text" ? it.text : "")).join(""));
+  if (!isOfModel || !sessionKey) return;
+  modelTexts().add(sessionKey, withoutReasoning(textIn(content)));
 }
 
 /**
@@ -209,6 +216,9 @@ function register(api) {
   api.on("before_message_write", noteMessage);
   api.on("llm_output", ({ assistantTexts, lastAssistant }, { sessionKey }) => {
     if (!sessionKey || lastAssistant?.stopReason === "error") return;
+    // OpenClaw takes reasoning for the answer if nothing follows its closing tag.
+    const last = textIn(lastAssistant?.content);
+    if (last.trim() && !withoutReasoning(last).trim()) return;
     modelTexts().add(sessionKey, assistantTexts.join("\n"));
   });
 }

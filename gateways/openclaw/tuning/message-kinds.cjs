@@ -21,7 +21,10 @@ const only = (all, isKept) => Object.fromEntries(Object.entries(all).filter(([it
 function visibleValues(key, value) {
   if (key === "contextInfo" || ArrayBuffer.isView(value)) return [];
   if (Array.isArray(value)) return value.flatMap((it) => visibleValues(key, it));
-  if (value instanceof Object) return Object.entries(value).flatMap((it) => visibleValues(...it));
+  // WhatsApp's library keeps a large number, such as a price, in an object.
+  if (value instanceof Object && !("unsigned" in value)) {
+    return Object.entries(value).flatMap((it) => visibleValues(...it));
+  }
   return value !== "" && VISIBLE.test(key) ? [`${key}=${value}`] : [];
 }
 
@@ -57,6 +60,27 @@ function ofTelegram({ update_id, edited_message: edited, message = edited }) {
   return { ...envelope, text: `${describe(kinds)}\n${caption}`.trim() };
 }
 
+/** @type {(text: string, pointers: Json) => string} Adds what a message points at. */
+function withNotes(text, pointers) {
+  const stated = only(pointers, (key) => pointers[key] && !text.startsWith("/"));
+  return Object.keys(stated).length > 0 ? `${text}\n${describe(stated)}`.trim() : text;
+}
+
+/** @type {(value?: Json) => Json} */
+const pointersOf = ({ contextInfo, matchedText, title, description } = {}) => ({
+  quote: contextInfo?.quotedMessage,
+  advertisement: contextInfo?.externalAdReply,
+  link: matchedText && (title || description) && { text: [title ?? "", description ?? ""] },
+});
+
+/** @type {(content: Json, kind: string) => Json} OpenClaw itself passes a quote on. */
+function withPointers(content, kind) {
+  const field = whatsapp.words_at[kind];
+  const stated = content[kind][field] ?? "";
+  const words = field ? withNotes(stated, { ...pointersOf(content[kind]), quote: null }) : stated;
+  return words === stated ? content : { ...content, [kind]: { ...content[kind], [field]: words } };
+}
+
 /** @type {(content: Json) => Json | undefined} Returns a readable message; none for a notice. */
 function ofWhatsApp(content) {
   const edited = content.protocolMessage?.editedMessage;
@@ -64,11 +88,12 @@ function ofWhatsApp(content) {
   const kinds = only(content, (key) => content[key] && !key.match(whatsapp.notices));
   for (const [kind, it] of Object.entries(kinds)) {
     const hasContent = typeof it === "string" || it.text || it.mediaKey?.length;
-    if (whatsapp.read_by_gateway.includes(kind) && hasContent) return content;
+    if (whatsapp.read_by_gateway.includes(kind) && hasContent) return withPointers(content, kind);
     if (it.message instanceof Object) return ofWhatsApp(it.message);
   }
   const isNotice = Object.keys(kinds).length === 0 && Object.keys(content).length > 0;
-  return isNotice ? undefined : { conversation: describe(kinds) };
+  if (isNotice) return undefined;
+  return { conversation: withNotes(describe(kinds), pointersOf(Object.values(kinds)[0])) };
 }
 
-module.exports = { noteText, ofTelegram, ofWhatsApp };
+module.exports = { describe, noteText, ofTelegram, ofWhatsApp };

@@ -10,7 +10,7 @@ const { BOT } = require("./bot.cjs");
 const { Records, nextTimeMs } = require("./records.cjs");
 const { outbox: LIMITS } = require("./rules.json");
 const { classify, pauseMs } = require("./send-failures.cjs");
-const { noteSent } = require("./unsent.cjs");
+const { noteRefused, noteSent } = require("./unsent.cjs");
 
 /**
  * @typedef {{ channel: string, accountId: string, to: string, payloads: object[] }} Batch
@@ -56,6 +56,7 @@ class Outbox {
   constructor(send) {
     this.#send = send;
     for (const answer of this.records.all.values()) this.#enqueue(answer, 0);
+    this.records.onLateRead = (answer) => this.#enqueue(answer, 0);
   }
 
   /** @type {(batch: Batch) => Answer} The caller makes the first attempt. */
@@ -175,7 +176,8 @@ class Outbox {
   }
 
   /** @type {(answer: Answer, reason: string) => void} */
-  #abandon({ id, batch }, reason) {
+  #abandon({ id, atMs, batch }, reason) {
+    noteRefused(batch.session?.key, batch.payloads.map((it) => it.text ?? "").join("\n"), atMs);
     const account = `${batch.channel} ${batch.accountId}`;
     this.refused.set(account, (this.refused.get(account) ?? 0) + 1);
     this.records.delete(id);

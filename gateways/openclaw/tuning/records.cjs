@@ -6,6 +6,7 @@ const path = require("node:path");
 const { endIfDiskFails } = require("./failed-disk.cjs");
 
 const FORMAT = 1;
+const REREAD_PAUSE_MS = 1000;
 const ROOT = path.join(process.env.HOME ?? "", ".openclaw/fleet");
 
 /** @type {(this: Record<string, unknown>, key: string, value: unknown) => unknown} */
@@ -25,7 +26,11 @@ const decodeBytes = (_, value) =>
 class Records {
   /** @type {Map<string, Item>} */
   all = new Map();
+  /** @type {((record: Item) => void) | undefined} Gets a record whose first reads have failed. */
+  onLateRead;
   #folder;
+  /** @type {Set<string>} */
+  static #unread = new Set();
   /** @type {Map<string, Records<any>>} */
   static #opened = new Map();
 
@@ -37,6 +42,12 @@ class Records {
   /** @type {(pattern: string) => string[]} */
   static folders(pattern) {
     return fs.globSync(pattern, { cwd: ROOT });
+  }
+
+  /** @returns {string | undefined} a file that cannot be used, until somebody deletes the file */
+  static damagedFile() {
+    const file = Records.#unread.values().find((it) => fs.existsSync(it));
+    return file && path.relative(process.env.HOME, file);
   }
 
   /** @param {string} folder below `.openclaw/fleet` */
@@ -53,12 +64,24 @@ class Records {
     try {
       const { format, ...record } = JSON.parse(fs.readFileSync(file, "utf8"), decodeBytes);
       if (format !== FORMAT) throw new Error(`this tuning does not know the format ${format}`);
+      Records.#unread.delete(file);
       return [record];
     } catch (error) {
       // The message of a syntax error would quote a customer's text.
       const cause = error instanceof SyntaxError ? "the file is damaged" : error.message;
-      console.error(`the gateway skips ${file}: ${cause}`);
+      if (error.code === "ENOENT") return [];
+      if (!Records.#unread.has(file)) console.error(`the gateway skips ${file}: ${cause}`);
+      Records.#unread.add(file);
+      if (error.syscall) setTimeout(() => this.#readAgain(name), REREAD_PAUSE_MS).unref();
       return [];
+    }
+  }
+
+  /** @param {string} name */
+  #readAgain(name) {
+    for (const record of this.#read(name).filter((it) => !this.all.has(it.id))) {
+      this.all.set(record.id, record);
+      this.onLateRead?.(record);
     }
   }
 
@@ -84,6 +107,7 @@ class Records {
     fs.writeFileSync(draft, text, { mode: 0o600, flush: true });
     fs.renameSync(draft, this.#fileOf(record.id));
     this.#syncFolder();
+    Records.#unread.delete(this.#fileOf(record.id));
     this.all.set(record.id, record);
   }
 

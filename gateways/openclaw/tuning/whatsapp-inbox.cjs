@@ -74,6 +74,10 @@ class Inbox {
   /** Begins to release stanzas, because the plugin listens now. */
   open() {
     this.#held.unshift(...[...this.#records.all.values()].map((arrival) => arrival.stanza));
+    this.#records.onLateRead = ({ stanza }) => {
+      this.#held.push(stanza);
+      void this.#release();
+    };
     this.#isOpen = true;
     void this.#release();
   }

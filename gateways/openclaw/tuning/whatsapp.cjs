@@ -2,9 +2,9 @@
 "use strict";
 const { hash } = require("node:crypto");
 const { bookOf } = require("./books.cjs");
-const { BOT } = require("./bot.cjs");
+const { BOT, HAS_GUESTS } = require("./bot.cjs");
 const { withoutDirectSends } = require("./guest-replies.cjs");
-const { ofWhatsApp } = require("./message-kinds.cjs");
+const { describe, ofWhatsApp } = require("./message-kinds.cjs");
 const { countArrival } = require("./reception.cjs");
 const { Records } = require("./records.cjs");
 const { isBlocked } = require("./silence.cjs");
@@ -125,6 +125,20 @@ async function count({ key, message, messageTimestamp }, { resolveInboundJid, co
   await countArrival("whatsapp", person, key.id, !/@(lid|s\.whatsapp\.net)$/.test(key.remoteJid));
 }
 
+/** @type {(received: any, session: any) => Promise<void>} Takes what the owner sends by hand. */
+async function passEcho({ key, message }, { resolveInboundJid }) {
+  const content = message && ofWhatsApp(message);
+  if (!content || !/@(lid|s\.whatsapp\.net)$/.test(key.remoteJid)) return;
+  const person = await resolveInboundJid(key.remoteJid);
+  if (BOT.me.whatsapp?.includes(person)) return;
+  const text = content.conversation || content.extendedTextMessage?.text || describe(content);
+  // These modules belong to the part `guests`, which an agent without guests may lack.
+  const { takeEcho } = require("./takeover.cjs");
+  const { inOrder } = require("./conversation-changes.cjs");
+  await inOrder(() => takeEcho(`whatsapp:${person}`, key.id, text))
+    .catch((error) => console.error(`the bot misses an answer of its owner: ${error.message}`));
+}
+
 /**
  * Wraps the function that connects a socket to the spool. The plugin takes messages from before
  * `connectedAtMs` for history, and sends neither an answer nor a code for pairing.
@@ -151,6 +165,7 @@ const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
   const connectedAtMs = endOfHistoryMs(sock, baileys);
   const session = { ...socketSession, listen, resolveInboundJid, connectedAtMs };
   const enqueue = async (id, payload, ...rest) => {
+    if (HAS_GUESTS && payload.message.key.fromMe) await passEcho(payload.message, session);
     const result = await spool.enqueue(id, payload, ...rest);
     inbox.noteSpooled(payload.message.key, result.record?.completedAt ?? Date.now());
     if (BOT && !result.duplicate && !payload.message.key.fromMe) await count(payload.message, session);
