@@ -142,6 +142,7 @@ export class WhatsApp extends EventEmitter {
   keys = { me: [`+${OWNER}`] };
   unacknowledged = 0;
   credentials = "";
+  seen = { typings: 0 };
   /** @type {any} */
   service;
   /** @type {any} */
@@ -161,6 +162,7 @@ export class WhatsApp extends EventEmitter {
   #follow(account) {
     this.account = account;
     account.on("text", ({ phone, text }) => this.emit("text", Number(phone), text));
+    account.on("typing", () => (this.seen.typings += 1));
     // A damaged message gets a receipt for each attempt.
     const confirmed = new WeakSet();
     account.on("receipt", (question) => {
@@ -187,6 +189,11 @@ export class WhatsApp extends EventEmitter {
   /** @type {(sender: Sender, text: string) => void} */
   say(sender, text) {
     this.send(sender, { conversation: text });
+  }
+
+  /** @type {(sender: Sender, text: string) => Promise<void>} */
+  echo({ number }, text) {
+    return this.account.writeAsOwner(String(number), text);
   }
 
   /** @type {(sender: Sender, text: string) => void} */

@@ -19,6 +19,7 @@ export class Shop {
   /** @type {((call: Shop["calls"][0]) => void) | undefined} */
   onCall;
   url = "";
+  isAway = false;
   /** @type {Map<string, any>} */
   #sessions = new Map();
 
@@ -53,6 +54,7 @@ export class Shop {
 
   /** @type {(request: import("node:http").IncomingMessage, response: import("node:http").ServerResponse) => Promise<void>} */
   async serve(request, response) {
+    if (this.isAway) return void response.writeHead(500).end();
     const known = this.#sessions.get(String(request.headers["mcp-session-id"]));
     await (known ?? await this.#beginSession()).handleRequest(request, response);
   }

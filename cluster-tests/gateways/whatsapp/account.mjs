@@ -35,6 +35,7 @@ const RETRIES_MAX = 5;
  *   retry     (Question) the bot has asked for a message again
  *   text      ({ phone, group, text, hasPhoto }) a phone shows a message of the bot
  *   repeat    (the same) a phone has hidden a message, because the phone knows its id
+ *   typing    the bot shows that it writes
  *   dropped   ({ phone, group }) a phone has dropped a message with a used key
  *   refused   ({ phone, error }) the service has refused a message of the bot
  */
@@ -123,6 +124,14 @@ export class Account extends EventEmitter {
     });
   }
 
+  /** @type {(phone: string, text: string) => Promise<void>} The owner writes on the bot's own phone. */
+  writeAsOwner(phone, text) {
+    const chat = { recipient: lidJid(phone), peer_recipient_pn: phoneJid(phone) };
+    const head = { ...chat, from: lidJid(this.number), id: randomBytes(16).toString("hex"), type: "text", t: timestamp() };
+    const message = { deviceSentMessage: { destinationJid: chat.recipient, message: { conversation: text } } };
+    return this.#inOrder(async () => this.#enqueue(node("message", head, await this.phone(this.number).encrypt(message))));
+  }
+
   /** @type {(sent: Sent, parts: Stanza[]) => void} */
   #attempt({ question, head }, parts) {
     if (question.damagedAttempts > 0) {
@@ -144,6 +153,7 @@ export class Account extends EventEmitter {
     return this.#inOrder(async () => {
       if (tag === "message") await this.#relay(connection, stanza, trouble);
       if (tag === "receipt" || tag === "ack") await this.#confirm(stanza);
+      if (tag === "chatstate" && child(stanza, "composing")) this.emit("typing");
       if (tag !== "iq" || type === "result") return;
       connection.send(node("iq", { from: SERVER, type: "result", id }, resultOf(this, stanza)));
       if (child(stanza, "active")) this.#activate(connection);

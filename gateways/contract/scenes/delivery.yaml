@@ -180,6 +180,7 @@ stored messages of all formats are resumed:
     # Q108 has a stored answer, and Q110 is known as finished.
     - {turns: {Q7: 1, Q109: 1}, settle: true, anybody_read: [A7, A108, A109]}
     - turns: {"": 2}
+    - {report: {damaged_file: ~/0.damaged$}, remove: "{home}/.nanobot/inbox/questions/0.damaged"}
 
 a refused login is named:
   only: [telegram]

@@ -1,5 +1,6 @@
 # The model gets all that a guest sees in a message, or a note that it cannot.
 words in any form reach the model:
+  channels: [telegram, whatsapp, whatsapp_cloud]
   steps:
     - each:
         of:
