@@ -40,6 +40,45 @@ async def slack() -> None:
     assert find("fleet_health:state_of_library")("slack", channel) == {"connected": False}
 
 
+async def slack_socket() -> None:
+    channel = make("slack", "U1")
+    channel._bot_user_id = "UBOT"
+    find("fleet_inbox").opened.manager = SimpleNamespace(get_channel=lambda _: channel)
+    client = find("slack_sdk.socket_mode.aiohttp:SocketModeClient")("xapp-1")
+    client.send_socket_mode_response = AsyncMock()
+    client.socket_mode_request_listeners.append(channel._on_socket_request)
+    event = {"type": "message", "user": "U1", "channel": "D1", "text": "<@UBOT> Q1", "ts": "1.1"}
+    sent = {"type": "events_api", "envelope_id": "1", "payload": {"event": event}}
+    await client.run_message_listeners(sent, "")
+    await client.close()
+    assert sessions(channel) == ["slack:D1:U1"]
+
+
+async def mail_is_plain() -> None:
+    channel = make("email")
+    answer = find("nanobot.bus.events:OutboundMessage")("email", "a@b", "# Tea\n**3**, [here](c)")
+    await find("nanobot.channels.manager:ChannelManager")._send_once(None, channel, answer)
+    assert channel.send.call_args.args[0].content == "Tea\n3, here (c)"
+
+
+def numbers_of_owners() -> None:
+    bot = find("fleet_bot:Bot")(me={"whatsapp_cloud": ["+5511987654321", "+525512345678"]})
+    senders = ("551187654321", "5215512345678", "551137654321")
+    assert [bot.is_guest("whatsapp_cloud", it) for it in senders] == [False, False, True]
+
+
+def stored_files_of_services() -> None:
+    inbox = Path.home() / ".nanobot/inbox"
+    shutil.copytree(FIXTURE.with_name("nanobot-services-1"), inbox, dirs_exist_ok=True)
+    find("fleet_people:load")((inbox / "people.json").read_text())
+    assert find("fleet_people:address_of")("US.1") == "15550102"
+    mark = find("fleet_quotes:quotes")().mark_of("wamid.1")
+    assert mark.words_in("15550101", "A1") == "A1"
+    assert find("fleet_history:refused")() == [mark]
+    find("fleet_bot:BOT").tools.append("book")
+    assert list(find("fleet_tools:last_listed")()) == ["book"]
+
+
 async def discord() -> None:
     channel = make("discord", "1")
     channel._start_typing = AsyncMock()
@@ -127,7 +166,9 @@ async def main() -> None:
     find("fleet_inbox").opened = find("fleet_questions:Inbox")(None, None)
     stored_counts()
     guests_after_reminders()
-    for scene in (slack, discord, whatsapp, failed_start):
+    numbers_of_owners()
+    stored_files_of_services()
+    for scene in (slack, slack_socket, mail_is_plain, discord, whatsapp, failed_start):
         await scene()
     waiting = [it["sender_id"] for it in find("nanobot.pairing:list_pending")()]
     assert waiting == ["U4", "2", "15550101"], waiting

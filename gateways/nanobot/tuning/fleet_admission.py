@@ -11,7 +11,7 @@ import fleet_inbox
 import fleet_persons
 import fleet_share
 from fleet_books import books
-from fleet_bot import BOT, person_of
+from fleet_bot import BOT, comparable, person_of
 from fleet_controls import controls, sender_of, sessions_of
 from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_patch import Function, find, replaces, with_channel
@@ -19,7 +19,7 @@ from fleet_questions import Inbox
 from fleet_rules import RULES
 from fleet_service import WEB
 from fleet_sessions import guest_id
-from fleet_store import Store, fingerprint, spawn
+from fleet_store import Store, fingerprint, read_patiently, spawn
 
 CHANNEL: str = "nanobot.channels.base:BaseChannel"
 # With more guests on one day, the bot forgets the count of the guest who has been quiet longest.
@@ -43,7 +43,7 @@ class Counts:
         self.guests_of_sessions: dict[str, str] = {}
         path = store.folder / "guests.json"
         with store.dropping_if_damaged(path):
-            stored = json.loads(path.read_text())
+            stored = json.loads(read_patiently(path))
             self.messages = {guest: int(it) for guest, it in stored["messages"].items()}
             self.told = dict(stored["told"])
             self.day = stored["day"]
@@ -103,7 +103,8 @@ def guest_of(channel: str, sender: object) -> str:
 
 def is_admitted(channel: Any, sender: object) -> bool:
     person = person_of(channel.name, sender)
-    if {"*", person} & {person_of(channel.name, it) for it in channel.config.allow_from}:
+    allowed = {comparable(channel.name, it) for it in channel.config.allow_from}
+    if {"*", comparable(channel.name, sender)} & allowed:
         return True
     is_approved: Function = find("nanobot.pairing:is_approved")
     return BOT.audience == "invited" and bool(is_approved(channel.name, person))

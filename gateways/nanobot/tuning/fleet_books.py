@@ -39,6 +39,19 @@ class Book:
         self.apologies: Streaks = Streaks()
         self.apologies_since_answer: Streaks = Streaks()
         self.refusals: Streaks = Streaks()
+        # The words of the account's last fault, and its time.
+        self.fault: tuple[str, float] = ("", 0)
+
+    def note_fault(self, words: str) -> None:
+        if words:
+            self.fault = (words, time.time())
+
+    def account_fault(self) -> str:
+        return self.fault[0] if self.fault[1] > time.time() - LIMITS["remembered_s"] else ""
+
+    def note_delivery(self) -> None:
+        self.refusals.clear()
+        self.fault = ("", 0)
 
     def arrive(self, chat: str, name: object) -> None:
         self.received += (chat, str(name)) not in self.arriving
@@ -46,7 +59,8 @@ class Book:
 
     def take(self, chat: str, metadata: dict[str, Any]) -> None:
         """Notes that the channel has passed a message on. `close` must follow."""
-        name = metadata.get("event_id") or metadata.get("message_id")
+        sent_at = metadata.get("slack", {}).get("event", {}).get("ts")
+        name = sent_at or metadata.get("event_id") or metadata.get("message_id")
         self.arrive(chat, name)
         self.arriving.remove((chat, str(name)))
 

@@ -16,7 +16,7 @@ from fleet_inbox import inbox
 from fleet_patch import Function, find, replaces
 from fleet_service import services
 from fleet_sessions import DATA
-from fleet_store import warn
+from fleet_store import read_patiently, warn
 
 CLIENT: str = "nanobot.channels.discord.runtime:DiscordBotClient"
 CURSORS: Path = DATA / "inbox/discord.json"
@@ -45,7 +45,7 @@ class Reader:
         self.read_until: dict[int, int] = {}
         self.locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         with inbox().store.dropping_if_damaged(CURSORS):
-            stored = json.loads(CURSORS.read_text())
+            stored = json.loads(read_patiently(CURSORS))
             self.cursors = {int(chat): int(it) for chat, it in stored.items()}
 
     def advance(self, client: Any, message: Any) -> None:

@@ -16,6 +16,7 @@ nanobot.toml switches off the jobs that work across conversations: dream and hea
 """
 
 import re
+from dataclasses import replace
 from typing import Any
 
 import fleet_admission
@@ -28,12 +29,16 @@ import fleet_persona
 import fleet_tools
 from fleet_bot import BOT
 from fleet_bot_inbox import BotInbox
+from fleet_formats import for_mail, for_whatsapp, without_reasoning
 from fleet_inbox import MANAGER, OWN_CHANNEL
 from fleet_outbox import is_event
 from fleet_patch import Function, find, replaces, with_channel
 
 # Streams have the model's words. Only a permitted command has a result.
 READABLE_EVENTS: tuple[str, ...] = ("StreamDeltaEvent", "StreamEndEvent", "CommandResultEvent")
+
+# nanobot converts the text for its other channels, and the Cloud API's channel does so itself.
+FORMATS: dict[str, Function] = {"whatsapp": for_whatsapp, "email": for_mail}
 
 
 def may_run(channel: str, sender: object, text: str) -> bool:
@@ -69,7 +74,21 @@ def close_texts() -> None:
         is_readable = message.event is None or any(is_event(message, it) for it in READABLE_EVENTS)
         is_asked_for = is_event(message, "ContextCompactionEvent") and message.event.notify
         if is_readable or is_asked_for or message.channel == OWN_CHANNEL or not BOT.has_guests:
-            await original(channel, message)
+            text = FORMATS.get(message.channel, str)(message.content)
+            await original(channel, replace(message, content=text))
+
+
+def close_reasoning() -> None:
+    """nanobot removes only whole pairs of tags, because its owner may talk about them."""
+
+    @replaces("nanobot.agent.runner", "extract_reasoning")
+    def extract(original: Function, reasoning: Any, blocks: Any, text: str | None) -> Any:
+        return original(reasoning, blocks, text and without_reasoning(text))
+
+    # The repeat after an empty answer passes only this function.
+    @replaces("nanobot.agent.progress_hook", "strip_think")
+    def strip(original: Function, text: str) -> Any:
+        return original(without_reasoning(text))
 
 
 def close_telegram() -> None:
@@ -136,6 +155,7 @@ def apply() -> None:
         fleet_tools.apply()
     if BOT.has_guests:
         fleet_jobs.apply()
+        close_reasoning()
         with_channel("slack", close_slack)
     with_channel("telegram", close_telegram)
     with_channel("discord", close_discord)

@@ -26,6 +26,7 @@ def delivery_of(name: str) -> dict[str, Any]:
         "promised": services[name].has_promise,
         "unanswered": len(waiting),
         "refused": inbox.outbox.refused[name],
+        "account_fault": books[name].account_fault(),
     }
     if VARIABLE in os.environ:
         delivery["counts"] = books[name].report()
@@ -48,7 +49,7 @@ def add_contact(name: str, channel: Any, status: dict[str, Any]) -> None:
 
 
 def state_of_library(name: str, channel: Any) -> dict[str, bool]:
-    """Returns what the library of an unwatched channel knows, because a new bot waits for that."""
+    """Returns what the library of an unwatched channel knows, so that a silent channel shows."""
     match name:
         case "whatsapp":
             return {"connected": channel._connected, "linked": not hasattr(channel, "needs_link")}
@@ -74,8 +75,12 @@ def apply() -> None:
             status["delivery"] = delivery_of(name)
             if name in (*WATCHED, *ADDED, *contacts):
                 add_contact(name, manager.get_channel(name), status)
-            elif VARIABLE in os.environ:
+            else:
                 # A channel that failed to load has none of the attributes.
                 with suppress(AttributeError):
                     status |= state_of_library(name, manager.get_channel(name))
+        # The files belong to no channel, so the first one names them.
+        if fleet_inbox.opened and channels:
+            first = next(iter(channels.values()))
+            first["delivery"]["damaged_file"] = fleet_inbox.opened.store.damaged_file()
         return readiness[0], readiness[1] | {"channels": channels}

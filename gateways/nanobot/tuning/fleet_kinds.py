@@ -41,6 +41,36 @@ def describe(kinds: Json) -> str:
     return "\n".join(one(*it) for it in kinds.items()) or one("message", "")
 
 
+def with_notes(text: str, pointers: Json) -> str:
+    """Adds what a message points at. A command stays as it is, and a replay adds nothing twice."""
+    notes = [describe({name: it}) for name, it in pointers.items() if it]
+    added = [it for it in notes if it not in text and not text.startswith("/")]
+    return "\n".join([text, *added]).lstrip("\n") if added else text
+
+
+def pointers_of_telegram(message: Json) -> Json:
+    """nanobot itself passes on the text and the file of a quoted message."""
+    entities = [*message.get("entities", []), *message.get("caption_entities", [])]
+    quoted = message.get("reply_to_message", {})
+    kinds = {key: it for key, it in quoted.items() if not re.match(TELEGRAM["envelope"], key)}
+    is_notice = any(re.search(TELEGRAM["notices"], key) for key, it in kinds.items() if it)
+    is_read = is_notice or kinds.keys() & TELEGRAM["read_by_gateway"]
+    quotes = [message.get("quote"), message.get("external_reply"), None if is_read else kinds]
+    links = [{"address": it["url"]} for it in entities if it["type"] == "text_link"]
+    return {"quote": list(filter(None, quotes)), "link": links}
+
+
+def pointers_of_whatsapp(value: object) -> Json:
+    about = value if isinstance(value, dict) else {}
+    context = about.get("contextInfo", {})
+    preview = {it: about[it] for it in ("title", "description") if about.get(it)}
+    return {
+        "quote": context.get("quotedMessage"),
+        "advertisement": context.get("externalAdReply"),
+        "link": "matchedText" in about and preview,
+    }
+
+
 def is_new_text(message: Json) -> bool:
     key = (message["chat"]["id"], message["message_id"])
     text = message.get("text") or message.get("caption")
@@ -68,11 +98,14 @@ def of_telegram(update: Json) -> Json:
         envelope["message_id"] = first_id + update["update_id"] % first_id
         text = f"{NOTES['edit']} {kinds.get('text', caption)}"
     elif "message" in update and kinds.keys() & TELEGRAM["read_by_gateway"]:
-        return update
+        field = "text" if "text" in message else "caption"
+        text = with_notes(message.get(field, ""), pointers_of_telegram(message))
+        return update | {"message": message | {field: text}} if text else update
     elif "edited_message" in update or any(re.search(TELEGRAM["notices"], it) for it in kinds):
         return number | {LEFT: "notice"}
     else:
         text = f"{describe(kinds)}\n{caption}".strip()
+    text = with_notes(text, pointers_of_telegram(message))
     return number | {"message": envelope | {"text": text}}
 
 
@@ -84,7 +117,10 @@ def of_whatsapp(content: Json) -> Json | None:
     for kind, it in kinds.items():
         has_content = it if isinstance(it, str) else it.get("text") or it.get("mediaKey")
         if kind in WHATSAPP["read_by_gateway"] and has_content:
+            if field := WHATSAPP["words_at"].get(kind):
+                it[field] = with_notes(it.get(field, ""), pointers_of_whatsapp(it))
             return content
         if isinstance(it, dict) and isinstance(it.get("message"), dict):
             return of_whatsapp(it["message"])
-    return {"conversation": describe(kinds)} if kinds or not content else None
+    text = with_notes(describe(kinds), pointers_of_whatsapp(next(iter(kinds.values()), None)))
+    return {"conversation": text} if kinds or not content else None

@@ -15,7 +15,7 @@ from fleet_outbox import AGE_MAX_S
 from fleet_patch import find
 from fleet_questions import Inbox
 from fleet_service import Contact, contacts, is_final_status
-from fleet_store import fingerprint, spawn, warn
+from fleet_store import fingerprint, read_patiently, spawn, warn
 
 PAGE_EVENTS: int = 100
 PAGES_MAX: int = 20
@@ -46,7 +46,7 @@ class Reader:
         self.unreadable: dict[str, dict[str, Any]] = {}
         self.next_join_at: float = 0
         with inbox.store.dropping_if_damaged(self.path):
-            saved = json.loads(self.path.read_text())
+            saved = json.loads(read_patiently(self.path))
             self.token = saved["token"]
             self.first_start_ms = saved["first_start_ms"]
             self.invitations = saved["invitations"]

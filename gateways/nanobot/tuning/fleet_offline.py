@@ -1,5 +1,6 @@
 """Keeps nanobot from downloading libraries and the table of its tokenizer."""
 
+from contextlib import suppress
 from typing import Any
 
 from fleet_patch import Function, find, replaces
@@ -28,6 +29,10 @@ def apply() -> None:
     @replaces("nanobot.utils.helpers", "_get_token_encoding")
     def estimate(_original: Function) -> Estimator:
         return estimator
+
+    # From 0.5 on, a chat through the node also counts the tokens of the prompt's files.
+    with suppress(ImportError):
+        replaces("nanobot.utils.token_encoding", "get_token_encoding")(estimate)
 
     @replaces("nanobot.optional_features", "install_extra")
     def refuse(_original: Function, extra: str, libraries: list[str] | None, **_: Any) -> Any:

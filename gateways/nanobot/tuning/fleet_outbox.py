@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from fleet_books import books
+from fleet_marks import REFUSED, Mark
 from fleet_patch import find
 from fleet_rules import RULES
 from fleet_service import Refused, services
 from fleet_sessions import UNSENT
-from fleet_store import Store, spawn, storable, warn
+from fleet_store import Store, read_patiently, spawn, storable, warn
 
 LIMITS: dict[str, int] = RULES["outbox"]
 AGE_MAX_S: float = 24 * 3600
@@ -99,26 +100,33 @@ class Outbox:
         # Only a success removes a key, so every way to lose an owner's answer leaves a mark.
         self.unsent: list[str] = []
         with store.dropping_if_damaged(UNSENT):
-            self.unsent = list(json.loads(UNSENT.read_text()))
+            self.unsent = list(json.loads(read_patiently(UNSENT)))
+        self.marks: list[Mark] = []
+        with store.dropping_if_damaged(REFUSED):
+            self.marks = [Mark(*it) for it in json.loads(read_patiently(REFUSED))]
+        # The keys of the questions that an earlier process has answered.
+        self.resumed_keys: set[str] = set()
 
     def set_unsent(self, keys: list[str]) -> None:
         if keys != self.unsent:
             self.unsent = keys[-UNSENT_MAX:]
             self.store.write(UNSENT, self.unsent)
 
-    def load(self) -> set[str]:
-        """Resumes the stored answers, and returns the keys of the questions that they answer."""
-        answered: set[str] = set()
-        for path in self.store.paths("answers"):
-            with self.store.dropping_if_damaged(path):
-                entry = json.loads(path.read_text())
-                message = find("nanobot.bus.events:OutboundMessage")(**entry["message"])
-                answer = Answer(message, path, float(entry["at"]), entry["questions"])
-                answered.update(entry["questions"])
-                if channel := self.manager.get_channel(message.channel):
-                    services[message.channel].resume(channel, message)
-                self.enqueue(answer)
-        return answered
+    def resume(self, path: Path, entry: dict[str, Any]) -> None:
+        message = find("nanobot.bus.events:OutboundMessage")(**entry["message"])
+        answer = Answer(message, path, float(entry["at"]), entry["questions"])
+        self.resumed_keys.update(entry["questions"])
+        if channel := self.manager.get_channel(message.channel):
+            services[message.channel].resume(channel, message)
+        self.enqueue(answer)
+
+    def mark_refused(self, mark: Mark) -> None:
+        self.marks = [*self.marks, mark][-UNSENT_MAX:]
+        self.store.write(REFUSED, self.marks)
+
+    def abandon(self, message: Any, stored_at: float, reason: str) -> None:
+        self.mark_refused(Mark.of(message.chat_id, message.content, stored_at))
+        self.give_up(message.channel, message.chat_id, reason)
 
     def give_up(self, channel: str, chat: str, reason: str) -> None:
         self.refused[channel] += 1
@@ -157,7 +165,7 @@ class Outbox:
 
     def add_answer(self, message: Any, questions: list[str], end: Preview | None = None) -> None:
         if len(self.answers) >= ANSWERS_MAX:
-            self.give_up(message.channel, message.chat_id, f"{ANSWERS_MAX} answers wait already")
+            self.abandon(message, time.time(), f"{ANSWERS_MAX} answers wait already")
             return
         answer = Answer(message, self.store.new_path("answers"), time.time(), questions, end)
         fields = storable(message, "reply_to", "buttons")
@@ -237,7 +245,7 @@ class Outbox:
             answer_name.set("")
         self.set_unsent([it for it in self.unsent if it not in answer.questions])
         if not services[answer.message.channel].confirms_later:
-            books[answer.message.channel].refusals.clear()
+            books[answer.message.channel].note_delivery()
         return 0
 
     def note_failure(self, answer: Answer, error: Exception) -> float:
@@ -245,12 +253,13 @@ class Outbox:
         chat = answer.message.chat_id
         answer.error = services[channel].name_of(error)
         answer.failures += 1
+        books[channel].note_fault(services[channel].fault_of(error))
         if is_hopeless(error) or services[channel].is_final(error):
             books[channel].refusals.add(chat)
-            self.give_up(channel, chat, f"refused with {answer.error}")
+            self.abandon(answer.message, answer.stored_at, f"refused with {answer.error}")
             return 0
         if answer.failures >= ATTEMPTS_MIN and time.time() - answer.stored_at > AGE_MAX_S:
-            self.give_up(channel, chat, f"still {answer.error} after 24 hours")
+            self.abandon(answer.message, answer.stored_at, f"still {answer.error} after 24 hours")
             return 0
         if answer.failures == 1:
             warn(f"{channel} chat {chat} waits for its answer: {answer.error}")

@@ -1,7 +1,6 @@
 """Keeps each message of a customer from its arrival until its turn has ended."""
 
 import asyncio
-import json
 import re
 import time
 import uuid
@@ -72,22 +71,25 @@ class Inbox:
         self.store: Store = Store(lambda: agent._preserve_inflight_turns_on_shutdown)
         self.outbox: Outbox = Outbox(self.store, manager)
         self.questions: dict[str, Question] = {}
+        self.is_loaded: bool = False
 
     async def load(self) -> None:
         """Resumes the work of the previous process."""
-        answered = self.outbox.load()
-        for path in self.store.paths("questions"):
-            with self.store.dropping_if_damaged(path):
-                self.resume(path, json.loads(path.read_text()), answered)
+        self.store.resume_all("answers", self.outbox.resume)
+        self.store.resume_all("questions", self.resume)
+        self.is_loaded = True
         for question in list(self.questions.values()):
             await self.publish(question)
 
-    def resume(self, path: Path, entry: dict[str, Any], answered: set[str]) -> None:
+    def resume(self, path: Path, entry: dict[str, Any]) -> None:
         message = find("nanobot.bus.events:InboundMessage")(**entry["message"])
         key = message.metadata[KEY]
         channel = self.manager.get_channel(message.channel)
-        if key in answered or key in self.store.known:
+        if key in self.outbox.resumed_keys or key in self.store.known:
             self.forget(key, path)
+        elif key in self.questions:
+            # The service has repeated the message while this file could not be read.
+            self.store.remove(path)
         elif not channel:
             # The owner may switch the channel on again.
             if time.time() - entry["at"] > AGE_MAX_S:
@@ -100,7 +102,9 @@ class Inbox:
         else:
             services[message.channel].resume(channel, message)
             books[message.channel].take(message.chat_id, message.metadata)
-            self.keep(message, path, entry | {"attempt": entry["attempt"] + 1})
+            question = self.keep(message, path, entry | {"attempt": entry["attempt"] + 1})
+            if self.is_loaded:
+                spawn(self.publish(question))
 
     async def await_room(self) -> None:
         while len(self.questions) + len(self.outbox.answers) >= STORED_MAX:

@@ -45,6 +45,13 @@ class Service:
         """The words of an error may contain a token."""
         return type(error).__name__
 
+    def fault_of(self, _error: Exception) -> str:
+        """Returns words for an error that only the account's owner can end."""
+        return ""
+
+    async def show_typing(self, _channel: Any, _asked: Any) -> None:
+        """Shows that the bot writes, where nanobot's channel does not."""
+
     def is_final(self, error: Exception) -> bool:
         """Returns whether the same send would fail again."""
         response = getattr(error, "response", None)

@@ -1,24 +1,96 @@
-"""Lets Slack's channel take webhooks, which wait while the bot is away. A socket's events do not."""
+"""Lets Slack's channel read each direct message, and take webhooks.
+
+Webhooks wait while the bot is away. A socket's events do not.
+"""
 
 import asyncio
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from fleet_books import books
 from fleet_inbox import inbox
+from fleet_kinds import NOTES, describe
 from fleet_listener import is_same, listen, signature, web
 from fleet_patch import Function, find, replaces, require_attributes
-from fleet_service import Contact, contacts, services
-from fleet_sessions import DATA
+from fleet_service import Contact, Service, contacts, services
+from fleet_sessions import DATA, Json
 from fleet_store import fingerprint, warn
 
 CHANNEL: str = "nanobot.channels.slack.runtime:SlackChannel"
+SOCKET: str = "slack_sdk.socket_mode.async_client:AsyncBaseSocketModeClient"
 ROOT: str = "https://slack.com"
 CHECK_PAUSE_S: float = 60
 FAILED_CHECK_PAUSE_S: float = 5
 LOGIN_ERRORS: set[str] = {"invalid_auth", "account_inactive", "token_revoked", "token_expired"}
 WRONG_SECRET: str = "a webhook has a wrong signature: compare app_secret with the signing secret"
+FAULTS: dict[str, str] = {
+    "missing_scope": "the app lacks a scope such as chat:write: add it, and install the app again",
+    "messages_tab_disabled": "the app's Messages tab is off: switch it on under App Home",
+    "not_allowed_token_type": "the token is no bot token, which begins with xoxb-",
+}
+# The subtypes of a message that a person has written.
+WRITTEN: tuple[str | None, ...] = (None, "file_share", "thread_broadcast", "me_message")
+
+
+class Slack(Service):
+    def name_of(self, error: Exception) -> str:
+        reply = getattr(getattr(error, "response", None), "data", None)
+        return str(reply.get("error")) if isinstance(reply, dict) else super().name_of(error)
+
+    def fault_of(self, error: Exception) -> str:
+        name = self.name_of(error)
+        return f"{FAULTS[name]} (Slack's error {name})" if name in FAULTS else ""
+
+
+def make_readable(event: Json, bot: str) -> bool:
+    """Gives an event a form that nanobot reads. Returns False for a notice."""
+    if event.get("subtype") == "message_changed":
+        # Slack also reports the preview of a link as a change.
+        text = event["message"].get("text")
+        if text == event.get("previous_message", {}).get("text", text):
+            return False
+        event |= {"text": f"{NOTES['edit']} {text}", "thread_ts": event["message"].get("thread_ts")}
+    elif event.get("subtype") not in WRITTEN:
+        return False
+    event.pop("subtype", None)
+    text = event.get("text") or ""
+    # nanobot would wait for `app_mention`, which Slack never sends in a direct chat.
+    text = text.replace(f"<@{bot}>", "").strip()
+    if shown := event.get("attachments"):
+        text = f"{text}\n{describe({'attachment': shown})}".strip()
+    event["text"] = text or ("" if event.get("files") else "[a mention without words]")
+    return True
+
+
+@contextmanager
+def counting(channel: Any, event: Json) -> Iterator[None]:
+    """Counts a message for the bot before nanobot can drop it."""
+    chat = str(event.get("channel"))
+    # Not every event states its kind of chat.
+    if chat.startswith("D"):
+        event.setdefault("channel_type", "im")
+    is_direct = event.get("type") == "message" and event.get("channel_type") == "im"
+    written = event.get("message", event)
+    sender = written.get("user")
+    is_own = sender == channel._bot_user_id
+    if is_own or not (is_direct or event.get("type") == "app_mention"):
+        yield
+        return
+    event["user"] = sender
+    fate = "unexplained" if is_direct else "group"
+    if not make_readable(event, channel._bot_user_id) or not sender:
+        fate = "notice"
+    # The channel passes a stranger's direct message on without its id.
+    if fate != "unexplained" or channel.is_allowed(sender):
+        books["slack"].arrive(chat, event.get("ts"))
+    try:
+        yield
+    finally:
+        books["slack"].close_unless_taken(chat, event.get("ts"), fate)
 
 
 class Webhooks:
@@ -57,12 +129,10 @@ class Webhooks:
             return web.Response(status=503)
         payload = json.loads(body)
         event = payload.get("event", {})
-        # Not every event states its kind of chat.
-        if str(event.get("channel")).startswith("D"):
-            event.setdefault("channel_type", "im")
         if not inbox().knows(fingerprint("slack", event.get("channel"), event.get("ts"))):
             passed = SimpleNamespace(type="events_api", envelope_id="", payload=payload)
-            await self.channel._on_socket_request(self, passed)
+            with counting(self.channel, event):
+                await self.channel._on_socket_request(self, passed)
         await inbox().store.copied()
         return web.Response(text=payload.get("challenge", ""))
 
@@ -70,8 +140,7 @@ class Webhooks:
         try:
             self.channel._bot_user_id = (await self.channel._web_client.auth_test())["user_id"]
         except Exception as error:  # noqa: BLE001
-            reply = getattr(getattr(error, "response", None), "data", None)
-            name = str(reply.get("error")) if isinstance(reply, dict) else type(error).__name__
+            name = services["slack"].name_of(error)
             return Contact(f"auth.test failed: {name}", name in LOGIN_ERRORS)
         return self.judge_secret()
 
@@ -91,6 +160,13 @@ class Webhooks:
 def take_webhooks() -> None:
     require_attributes(CHANNEL, "_web_client", "_bot_user_id", "_proxy")
     find(f"{CHANNEL}._on_socket_request")
+    services["slack"] = Slack()
+
+    @replaces(SOCKET, "run_message_listeners")
+    async def listen_to_socket(original: Function, client: Any, sent: Json, raw: str) -> None:
+        event = sent.get("payload", {}).get("event", {})
+        with counting(inbox().manager.get_channel("slack"), event):
+            await original(client, sent, raw)
 
     @replaces(CHANNEL, "__init__")
     def make(original: Function, channel: Any, config: Any, bus: Any) -> None:

@@ -12,7 +12,12 @@
 | `waits.json` | the sessions whose guests wait for a person |
 | `asides/HASH.json` | texts of one chat that its session lacks |
 | `web/HASH.json` | the chat that a visitor of the web chat sees |
+| `contacts/HASH.json` | the name and the address that such a visitor has left |
 | `slack/HASH` | exists for each signing secret that has matched a webhook |
+| `refused.json` | marks of the bot's answers that it has given up, without their words |
+| `quotable.json` | marks of the last texts on the Cloud API, by which a quote finds its words |
+| `people.json` | the ids of each guest on the Cloud API |
+| `tools.json` | the last list of the tools of the bot's servers |
 | `discord.json` | the last message of each known chat |
 | `BOT/UPDATE.json` | an update of Telegram that has not become a question yet |
 | `matrix/ACCOUNT.json` | the position from which Matrix is read |
@@ -45,6 +50,8 @@ KNOWN_MAX: int = 2000
 COPY_ATTEMPTS: int = 60
 COPY_PAUSE_S: float = 0.5
 WRITE_PAUSE_S: float = 0.5
+READ_PAUSES_S: tuple[float, ...] = (0.05, 0.25, 1, 2)
+REREAD_PAUSE_S: float = 1
 DISK_ERRORS: set[int] = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO}
 SQLITE_DISK_ERRORS: tuple[str, ...] = (
     "SQLITE_FULL",
@@ -97,6 +104,18 @@ def write_durably(path: Path, text: str) -> None:
         os.close(folder)
 
 
+def read_patiently(path: Path) -> str:
+    """Outlasts a passing error. This blocks the gateway, which must not go on without the file."""
+    for pause_s in READ_PAUSES_S:
+        try:
+            return path.read_text()
+        except FileNotFoundError:
+            raise
+        except OSError:
+            time.sleep(pause_s)
+    return path.read_text()
+
+
 def is_disk_failure(error: BaseException | None) -> bool:
     if isinstance(error, OSError):
         return error.errno in DISK_ERRORS
@@ -134,8 +153,11 @@ class Store:
         self.copied_changes: int = 0
         self.last_number: int = 0
         self.known: dict[str, None] = {}
+        self.damaged: set[Path] = set(self.folder.rglob("*.damaged"))
+        # The files that `resume` keeps trying.
+        self.unread: set[Path] = set()
         with self.dropping_if_damaged(self.folder / "known.json"):
-            self.known = dict.fromkeys(json.loads((self.folder / "known.json").read_text()))
+            self.known = dict.fromkeys(json.loads(read_patiently(self.folder / "known.json")))
 
     @contextmanager
     def dropping_if_damaged(self, path: Path) -> Iterator[None]:
@@ -145,8 +167,41 @@ class Store:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            warn(f"renaming {path} to *.damaged: {error!r}")
-            self.writer.submit(path.replace, path.with_suffix(".damaged"))
+            # The words of an error could quote a guest.
+            warn(f"renaming {path} to *.damaged: {type(error).__name__}")
+            self.note_change()
+            self.writer.submit(self.set_aside, path)
+
+    def set_aside(self, path: Path) -> None:
+        with suppress(OSError):
+            path = path.replace(path.with_suffix(".damaged"))
+        self.damaged.add(path)
+
+    def damaged_file(self) -> str:
+        """Names a file that the gateway cannot use, until somebody deletes the file."""
+        present = filter(os.path.lexists, sorted(self.damaged | self.unread))
+        return next((str(it.relative_to(Path.home())) for it in present), "")
+
+    def resume_all(self, kind: str, take: Callable[[Path, Any], None]) -> None:
+        for path in self.paths(kind):
+            if path not in self.unread:
+                self.resume(path, take)
+
+    def resume(self, path: Path, take: Callable[[Path, Any], None]) -> None:
+        """Passes a stored message on as soon as its file can be read. Other messages go on."""
+        try:
+            data = path.read_bytes()
+        except FileNotFoundError:
+            self.unread.discard(path)
+        except OSError as error:
+            if path not in self.unread:
+                warn(f"a message waits until its file can be read: {error}")
+            self.unread.add(path)
+            asyncio.get_running_loop().call_later(REREAD_PAUSE_S, self.resume, path, take)
+        else:
+            self.unread.discard(path)
+            with self.dropping_if_damaged(path):
+                take(path, json.loads(data))
 
     def paths(self, kind: str) -> list[Path]:
         """Returns the files of a kind, the oldest first."""

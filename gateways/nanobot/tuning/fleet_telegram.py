@@ -6,7 +6,6 @@ until then. Release 0.4.0 kept its waiting messages in the same files.
 """
 
 import asyncio
-import json
 import os
 import time
 from contextlib import suppress
@@ -91,16 +90,16 @@ class Updates(asyncio.Queue[Any]):
             self.put_nowait(update)
 
     def replay(self, bot: Any) -> None:
-        for path in self.store.paths(self.bot):
-            with self.store.dropping_if_damaged(path):
-                entry = json.loads(path.read_text())
-                update = find("telegram:Update").de_json(entry["update"], bot)
-                if entry["attempt"] < ATTEMPTS_MAX:
-                    self.keep(update, entry["attempt"] + 1)
-                else:
-                    reason = f"the gateway has ended {ATTEMPTS_MAX} times with the message"
-                    inbox().outbox.give_up("telegram", place_of(update)[0], reason)
-                    self.store.remove(path)
+        def resume(path: Path, entry: dict[str, Any]) -> None:
+            update = find("telegram:Update").de_json(entry["update"], bot)
+            if entry["attempt"] < ATTEMPTS_MAX:
+                self.keep(update, entry["attempt"] + 1)
+            else:
+                reason = f"the gateway has ended {ATTEMPTS_MAX} times with the message"
+                inbox().outbox.give_up("telegram", place_of(update)[0], reason)
+                self.store.remove(path)
+
+        self.store.resume_all(self.bot, resume)
 
     def why_ignored(self, update: Any) -> str:
         if not update.message:

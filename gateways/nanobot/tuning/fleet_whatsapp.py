@@ -3,10 +3,12 @@
 The library, which is written in Go, acknowledges by itself. So this channel has no promise.
 """
 
+import os
 import re
 from typing import Any
 
 from fleet_books import books
+from fleet_bot import VARIABLE
 from fleet_kinds import NOTES, describe, of_whatsapp
 from fleet_patch import Function, find, replaces, require_attributes
 from fleet_service import Service, is_final_status, services
@@ -20,6 +22,25 @@ class WhatsApp(Service):
     def is_final(self, error: Exception) -> bool:
         status = re.search(r"server returned error (\d+)", str(error))
         return bool(status and is_final_status(int(status[1])))
+
+    async def show_typing(self, channel: Any, asked: Any) -> None:
+        kinds = find("neonize.utils.enum")
+        await channel._client.send_chat_presence(
+            channel._build_jid(asked.chat_id),
+            kinds.ChatPresence.CHAT_PRESENCE_COMPOSING,
+            kinds.ChatPresenceMedia.CHAT_PRESENCE_MEDIA_TEXT,
+        )
+
+
+async def take_echo(event: Any) -> None:
+    """The phone may be the owner's private one, so only a chat with a conversation counts."""
+    source = event.Info.MessageSource
+    content = of_whatsapp(find("google.protobuf.json_format:MessageToDict")(event.Message))
+    if content and source.Chat.Server in DIRECT_SERVERS:
+        chats = {f"{it.User}@{it.Server}" for it in (source.Chat, source.RecipientAlt)}
+        text = content.get("conversation") or content.get("extendedTextMessage", {}).get("text")
+        take = find("fleet_echoes:take_echo")
+        await take("whatsapp", chats, event.Info.ID, text or describe(content))
 
 
 async def pass_on(handle: Function, channel: Any, client: Any, event: Any) -> bool:
@@ -43,6 +64,8 @@ async def pass_on(handle: Function, channel: Any, client: Any, event: Any) -> bo
 
 async def receive(original: Function, channel: Any, client: Any, event: Any) -> None:
     source = event.Info.MessageSource
+    if source.IsFromMe and VARIABLE in os.environ:
+        await take_echo(event)
     if source.IsFromMe or event.Info.ID in channel._processed_message_ids:
         return
     channel._started_at = 0

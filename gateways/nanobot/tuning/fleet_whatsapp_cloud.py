@@ -8,19 +8,35 @@ import asyncio
 import json
 import mimetypes
 import re
+import time
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from fleet_books import books
-from fleet_graph import PASSING_CODES, Graph, GraphError, envelope, template_of
+from fleet_echoes import take_echo
+from fleet_formats import for_whatsapp
+from fleet_graph import (
+    PASSING_CODES,
+    Graph,
+    GraphError,
+    envelope,
+    explain,
+    fault_of,
+    template_of,
+)
+from fleet_identities import follow_change, meet
 from fleet_inbox import inbox
-from fleet_kinds import NOTES, describe
+from fleet_kinds import NOTES, describe, with_notes
 from fleet_listener import is_same, listen, signature, web
+from fleet_marks import Mark
 from fleet_outbox import answer_name, is_text
 from fleet_patch import find
+from fleet_people import address_of, holders, name_of
+from fleet_quotes import quotes
 from fleet_service import CLOUD, Contact, Service, contacts, services
-from fleet_sessions import BY_OWNER, DATA, Json
+from fleet_sessions import BY_OWNER, DATA, Json, guest_id
 from fleet_store import fingerprint, warn
 
 TEXT_CHARACTERS_MAX: int = 4096
@@ -32,6 +48,8 @@ DOWNLOAD_PAUSES_S: tuple[float, ...] = (0, 1, 3)
 SEND_POLL_S: float = 0.1
 REMEMBERED_MAX: int = 500
 RESENDS_MAX: int = 3
+# In the metadata of a part: the mark of its whole answer, as the session has it.
+WHOLE: str = "_fleet_whole"
 
 Base: Any = find("nanobot.config.schema:Base")
 BaseChannel: Any = find("nanobot.channels.base:BaseChannel")
@@ -57,6 +75,12 @@ class Cloud(Service):
     def name_of(self, error: Exception) -> str:
         return str(error) if isinstance(error, GraphError) else super().name_of(error)
 
+    def fault_of(self, error: Exception) -> str:
+        return fault_of(error.code) if isinstance(error, GraphError) else ""
+
+    async def show_typing(self, channel: Any, asked: Any) -> None:
+        await channel.graph.show_typing(asked.metadata["message_id"])
+
 
 def remember(table: Json, key: str, value: object) -> None:
     table[key] = value
@@ -68,11 +92,30 @@ def words_of(message: Json) -> str:
     kind = message.get("type", "message")
     if kind == "edit":
         return f"{NOTES['edit']} {words_of(message[kind].get('message', {}))}"
+    if form := message.get("interactive", {}).get("nfm_reply"):
+        with suppress(ValueError, KeyError):
+            values = json.loads(form["response_json"])
+            # This key is for the shop's server, and no guest sees it.
+            values.pop("flow_token", None)
+            return describe({"form": {"value": json.dumps(values, ensure_ascii=False)}})
     is_text = kind == "text" and message.get(kind, {}).get("body", "").strip()
     return str(message[kind]["body"]) if is_text else describe({kind: message.get(kind, "")})
 
 
+async def pointers_of(message: Json, person: str) -> Json:
+    context = message.get("context", {})
+    product = context.get("referred_product")
+    is_quote = "id" in context and not product
+    quote = is_quote and {"text": await quotes().words_of(person, context["id"])}
+    return {"quote": quote, "product": product, "advertisement": message.get("referral")}
+
+
 def parts_of(answer: Any) -> list[Any]:
+    if WHOLE in answer.metadata:
+        return [answer]
+    mark = Mark.of(answer.chat_id, answer.content, time.time())
+    answer = replace(answer, content=for_whatsapp(answer.content))
+    answer.metadata = answer.metadata | {WHOLE: mark}
     if answer.metadata.get("template"):
         return [answer]
     # Meta's documents leave open whether an emoji counts twice.
@@ -94,6 +137,9 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         # By Meta's id: the parts whose status is open.
         self.unconfirmed: Json = {}
         self.sending_to: set[str] = set()
+        # Meta's last verdict on the number, if an answer has arrived in spite of it.
+        self.disproved: str = ""
+        self.verdict: str = ""
         self._running: bool = True
 
     async def check_login(self) -> Contact:
@@ -105,27 +151,38 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
             return Contact(f"Meta does not answer: {services[CLOUD].name_of(error)}")
         return Contact()
 
+    async def check_health(self) -> None:
+        # A token may lack the right to this field.
+        with suppress(Exception):
+            self.verdict = await self.graph.why_blocked()
+            if self.verdict != self.disproved:
+                books[CLOUD].note_fault(self.verdict)
+
     async def start(self) -> None:
         self._running = True
         await listen(self.config.port, f"/{CLOUD}", self.serve)
         while self._running:
             contacts[CLOUD] = await self.check_login()
+            await self.check_health()
             await asyncio.sleep(FAILED_CHECK_PAUSE_S if contacts[CLOUD].error else CHECK_PAUSE_S)
 
     async def stop(self) -> None:
         self._running = False
 
     async def send_part(self, part: Any) -> None:
+        address = address_of(part.chat_id)
         if wish := part.metadata.get("template"):
-            message = envelope(part.chat_id, "template", template_of(wish))
+            message = envelope(address, "template", template_of(wish))
         elif part.media:
-            message = envelope(part.chat_id, *await self.graph.upload(Path(part.media[0])))
+            message = envelope(address, *await self.graph.upload(Path(part.media[0])))
         else:
-            message = envelope(part.chat_id, "text", {"body": part.content})
+            message = envelope(address, "text", {"body": part.content})
         # A status repeats this field, even after a failover.
         if key := part.metadata.get(BY_OWNER):
             message["biz_opaque_callback_data"] = key
-        remember(self.unconfirmed, await self.graph.send(message), part)
+        name = await self.graph.send(message)
+        remember(self.unconfirmed, name, part)
+        quotes().note(name, Mark(*part.metadata[WHOLE]))
 
     async def send(self, answer: Any) -> None:
         name = answer_name.get()
@@ -139,11 +196,13 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
             self.sending_to.discard(answer.chat_id)
 
     async def take_status(self, status: Json) -> None:
-        chat = str(status.get("recipient_id") or status.get("recipient_user_id"))
+        ids = [str(status.get(it) or "") for it in ("recipient_id", "recipient_user_id")]
+        chat = next(iter(holders(*ids)), name_of(ids[0] or ids[1]))
         key = fingerprint(CLOUD, status["id"])
         if status["status"] in ("delivered", "read"):
             self.unconfirmed.pop(status["id"], None)
-            books[CLOUD].refusals.clear()
+            books[CLOUD].note_delivery()
+            self.disproved = self.verdict
         if status["status"] != "failed":
             return
         # A status can overtake the reply to its send.
@@ -161,7 +220,10 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
             outbox.add_answer(replace(part, metadata=part.metadata | {"resends": resends + 1}), keys)
         else:
             books[CLOUD].refusals.add(chat)
-            outbox.give_up(CLOUD, chat, f"refused with Meta's error {code}")
+            books[CLOUD].note_fault(fault_of(code))
+            if mark := quotes().mark_of(status["id"]):
+                outbox.mark_refused(mark)
+            outbox.give_up(CLOUD, chat, f"refused: {explain(code)}")
         inbox().store.remember(key)
 
     async def fetch(self, file: Json, key: str) -> list[str]:
@@ -184,12 +246,22 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         return []
 
     async def take_message(self, message: Json, senders: list[Json]) -> None:
-        person = str(message.get("from") or message["from_user_id"])
-        sender = next((it for it in senders if person in (it.get("wa_id"), it.get("user_id"))), {})
+        change = message.get("system", {})
+        stated = message.get("from") or change.get("previous_user_id") or message["from_user_id"]
+        sender = next((it for it in senders if stated in (it.get("wa_id"), it.get("user_id"))), {})
+        user_id = change.get("previous_user_id") or message.get("from_user_id")
+        # After a change, the earlier number may belong to another guest.
+        is_changed = fingerprint(CLOUD, message["id"]) in inbox().store.known
+        person = stated
+        if "group_id" not in message and not is_changed:
+            person = await meet(message.get("from", ""), user_id or sender.get("user_id", ""))
         about = {"message_id": message["id"], "first_name": sender.get("profile", {}).get("name")}
         key = fingerprint(CLOUD, person, message["id"])
         kind = message.get("type", "")
         if kind in NOTICES or "group_id" in message:
+            if (change.get("wa_id") or change.get("user_id")) and not is_changed:
+                await follow_change(person, change.get("wa_id", ""), change.get("user_id", ""))
+                inbox().store.remember(fingerprint(CLOUD, message["id"]))
             books[CLOUD].take(person, about)
             books[CLOUD].close(person, "notice" if kind in NOTICES else "group")
             return
@@ -199,9 +271,22 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
             files = await self.fetch(message[kind], key)
             caption = message[kind].get("caption") or f"[{kind}]"
             text = caption if files else f"{text} [its file{NOTES['unseen']}]"
+        if self.is_allowed(person):
+            quoted = Mark.of(person, text, time.time())
+            text = with_notes(text, await pointers_of(message, person))
+            quotes().note(message["id"], quoted)
         await self._handle_message(
             sender_id=person, chat_id=person, content=text, media=files, metadata=about, is_dm=True
         )
+
+    async def take_echo(self, echo: Json) -> None:
+        if echo.get("type") in NOTICES or "group_id" in echo:
+            return
+        number = str(echo.get("to") or "").removeprefix("+")
+        person = await meet(number, echo.get("to_user_id", "") if number else echo["to_user_id"])
+        new = {f"{CLOUD}:{person}": guest_id(CLOUD, person)} if self.is_allowed(person) else {}
+        await take_echo(CLOUD, {person}, echo["id"], words_of(echo), new)
+        quotes().note(echo["id"], Mark.of(person, words_of(echo), time.time()))
 
     async def take_change(self, value: Json) -> None:
         # An app gets the events of all its numbers.
@@ -218,6 +303,15 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
                 books[CLOUD].close("", "unexplained")
         for status in value.get("statuses", []):
             await self.take_status(status)
+        for echo in value.get("message_echoes", []):
+            try:
+                await self.take_echo(echo)
+            except (KeyError, TypeError, AttributeError):
+                warn(f"{CLOUD} cannot read an answer that the owner has sent from the app")
+        for error in value.get("errors", []):
+            words = explain(error.get("code"), "Meta reports a fault of the app or the account")
+            warn(f"{CLOUD}: {words}")
+            books[CLOUD].note_fault(words)
 
     async def serve(self, request: Any) -> Any:
         if request.method == "GET":
