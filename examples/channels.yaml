@@ -20,7 +20,13 @@ fleets:
           persona: You are Ida, the host of the Cedar Café.
           audience: everyone
           history_tokens: 6000
+          notice: An AI answers here.
           channels:
-            web: {origins: ["https://cafe.example.com"]}
+            web:
+              title: Cedar Café
+              color: "#8a4b1f"
+              greeting: Hello! Ask me about our menu, or book a table.
+              origins: ["https://cafe.example.com"]
+              forget_after: 30d
             whatsapp_cloud: {token: meta-token, app_secret: meta-secret, verify_token: meta-verify, account: "1001"}
             slack: {token: slack-token, app_secret: slack-secret}

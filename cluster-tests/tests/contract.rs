@@ -10,9 +10,9 @@ script_tests! {
     openclaw_serves_its_guests:
         "cluster-tests/gateways/contract openclaw --quick persona edit phone",
     nanobot_takes_webhooks:
-        "cluster-tests/gateways/contract nanobot --quick --on whatsapp_cloud webhooks: kinds:",
+        "cluster-tests/gateways/contract nanobot --quick --on whatsapp_cloud webhooks: kinds: services:",
     nanobot_serves_visitors:
-        "cluster-tests/gateways/contract nanobot --quick --on web webhooks:",
+        "cluster-tests/gateways/contract nanobot --quick --on web webhooks: visitors:",
     slow_nanobot_keeps_it_on_the_cloud_api:
         "cluster-tests/gateways/contract nanobot --on whatsapp_cloud --without patience:",
     slow_nanobot_keeps_it_on_the_web:
@@ -28,7 +28,7 @@ script_tests! {
     slow_openclaw_delivers:
         "cluster-tests/gateways/contract openclaw --sample delivery:",
     slow_openclaw_protects_guests:
-        "cluster-tests/gateways/contract openclaw --sample guests: kinds:",
+        "cluster-tests/gateways/contract openclaw --sample guests: kinds: services:",
     slow_openclaw_obeys_its_owner:
         "cluster-tests/gateways/contract openclaw --sample owners: history:",
     slow_openclaw_supports_guests:

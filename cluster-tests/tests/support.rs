@@ -22,7 +22,7 @@ const BOT: &str = "cafe/host";
 const STAND_INS: &str = "http://10.87.0.254:8086";
 const PRICES: &str = "'Product;Price\\nTea;3.50\\n' + \
     Array.from({length: 50000}, (_, it) => `Item ${it};${it}.25`).join('\\n')";
-const WAITS: &str = "notifier: A guest waits for a person at cafe/host.\n\
+const WAITS: &str = "notifier: A guest waits for a person at cafe/host: Ada.\n\
     https://bots.test/#fleets/cafe/agents/host/chats";
 
 struct Cafe {
@@ -203,7 +203,7 @@ fn fetch_the_owner(cafe: &Cafe, phone: &mut Browser) {
     cafe.reads("1: Saved");
     cafe.writes(1, "I want to talk to a person.&file=photo.png");
     cafe.reads(WAITS);
-    cafe.reads("4711: A guest waits");
+    cafe.reads("4711: A guest waits for a person: Ada.");
     cafe.writes(2, "Hello");
     cafe.reads("2: Good day!");
     phone.click("cafe");
@@ -223,9 +223,10 @@ fn fetch_the_owner(cafe: &Cafe, phone: &mut Browser) {
     phone.click("Send");
     cafe.reads("1: Maria here.");
     cafe.writes(1, "Repeat Thanks");
-    cafe.reads_times(WAITS, 2);
+    phone.wait_for("Waits for you since");
     phone.click("Hand back");
     cafe.reads("1: Thanks");
+    assert_eq!(cafe.get("texts").matches("A guest waits").count(), 2, "she is called only once");
 }
 
 fn tell_the_story(cafe: &mut Cafe) {

@@ -5,6 +5,7 @@
 use std::{
     fs,
     path::PathBuf,
+    process::Command,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -24,6 +25,7 @@ const STAND_INS: &str = "http://10.87.0.254:8086";
 const SECRETS: [&str; 6] =
     ["provider", "meta-token", "meta-secret", "meta-verify", "slack-token", "slack-secret"];
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
+const LINKS: &str = "**Our** [menu](https://cafe.test/menu), [trap](javascript:alert(1))";
 
 struct Cafe {
     _stand_ins: Running,
@@ -162,6 +164,72 @@ fn ask(phone: &mut Browser, text: &str, answer: &str) {
     println!("{answer} after {:.2?}", began.elapsed());
 }
 
+fn await_true(phone: &mut Browser, expression: &str) {
+    until(60, expression, || (phone.value(expression) == true).then_some(()));
+}
+
+/// Returns the conversation in which a text is the latest.
+fn chat_with(cafe: &Cafe, text: &str) -> String {
+    until(60, text, || {
+        let listed = cafe.world.cluster.json(&["conversation", "list", BOT]);
+        let chat = listed["conversations"].as_array()?.iter().find(|it| it["preview"] == text)?;
+        chat["id"].as_str().map(Into::into)
+    })
+}
+
+fn meet_a_person(cafe: &Cafe, phone: &mut Browser) {
+    let cluster = &cafe.world.cluster;
+    let chat = chat_with(cafe, "A3");
+    cluster.ok(&["conversation", "take-over", BOT, &chat]);
+    ask(phone, "Anybody?", "Email or phone");
+    phone.fill("Name", "Ada");
+    phone.fill("Email or phone", "ada@example.com");
+    phone.inspect("chat-address");
+    phone.click("Save");
+    phone.wait_for("ada@example.com");
+    assert!(cluster.ok(&["conversation", "read", BOT, &chat]).contains("\"Ada\"\nhas left"));
+    cluster.ok(&["conversation", "answer", BOT, &chat, "Maria here."]);
+    await_true(phone, "document.querySelector('.person')?.innerText.includes('Maria here.')");
+    let arabic = json!({"userAgent": "test", "acceptLanguage": "xx,ar-EG"});
+    phone.call("Emulation.setUserAgentOverride", &arabic);
+    phone.open("https://bots.test/chat/cafe/host");
+    await_true(phone, "document.dir === 'rtl' && !!document.querySelector('.person')");
+    phone.inspect("chat-arabic");
+    phone.call(
+        "Emulation.setUserAgentOverride",
+        &json!({"userAgent": "test", "acceptLanguage": "en"}),
+    );
+}
+
+fn browse_the_shop(cafe: &Cafe, phone: &mut Browser) {
+    let site = format!("{STAND_INS}/site");
+    let button = "document.querySelector('[aria-expanded]')";
+    phone.look(1_280, 800, "light");
+    phone.open(&site);
+    await_true(phone, &format!("!!{button} && !document.querySelector('iframe')"));
+    let widget = checkout("crates/page/assets/widget.js");
+    let packed = Command::new("gzip").arg("-c").arg(widget).output().unwrap().stdout.len();
+    assert!((1..=5_000).contains(&packed), "{packed}");
+    phone.value(&format!("told = 0; onmessage = () => (told += 1); {button}.click()"));
+    // The frame reports after its start, after its first read, and once it has the focus.
+    await_true(phone, "told >= 3");
+    await_true(phone, &format!("{button}.style.backgroundColor === 'rgb(138, 75, 31)'"));
+    await_true(phone, "document.activeElement.matches('iframe')");
+    phone.call("Input.insertText", &json!({"text": "Q5"}));
+    phone.press("Enter");
+    let chat = chat_with(cafe, "A5");
+    phone.open(&format!("{site}?next"));
+    await_true(phone, &format!("!!location.search && {button}?.ariaExpanded === 'true'"));
+    phone.save_picture("chat-widget");
+    phone.value(&format!("{button}.click()"));
+    phone.open(&site);
+    cafe.world.cluster.ok(&["conversation", "say", BOT, &chat, "Your table is free."]);
+    await_true(phone, &format!("/[12]/.test({button}?.innerText)"));
+    phone.value(&format!("{button}.click()"));
+    await_true(phone, &format!("{button}.innerText === ''"));
+    assert!(!phone.shows("Your table"), "the browser reports no refusal of the frame");
+}
+
 fn visit(cafe: &mut Cafe) {
     cafe.await_copy();
     let (host, [other, _]) = cafe.avoid_host();
@@ -170,7 +238,13 @@ fn visit(cafe: &mut Cafe) {
     phone.look(390, 844, "light");
     phone.patience = 180;
     phone.open("https://bots.test/chat/cafe/host");
+    for text in ["Cedar Café", "An AI answers here.", "Ask me about our menu"] {
+        phone.wait_for(text);
+    }
     ask(&mut phone, MARKUP, &format!("You wrote {MARKUP}"));
+    ask(&mut phone, LINKS, "You wrote Our menu (cafe.test), trap");
+    assert_eq!(phone.value("[...document.links].map(String)"), json!(["https://cafe.test/menu"]));
+    assert_eq!(phone.value("document.body.innerText.split('An AI answers').length"), 2);
     ask(&mut phone, "Q1", "A1");
     phone.inspect("chat-light");
     cafe.world.cluster.power_off(host);
@@ -189,13 +263,8 @@ fn visit(cafe: &mut Cafe) {
     phone.open("https://bots.test/chat/cafe/host");
     ask(&mut phone, "Q3", "A3");
     assert!(!phone.shows("A1"));
-    phone.open(&format!("{STAND_INS}/site"));
-    phone.click("Chat");
-    until(60, "the frame", || {
-        (phone.value("document.activeElement.matches('iframe')") == true).then_some(())
-    });
-    assert!(phone.shows("Chat"), "the browser reports no refusal of the frame");
-    phone.save_picture("chat-widget");
+    meet_a_person(cafe, &mut phone);
+    browse_the_shop(cafe, &mut phone);
 
     // The owner knows each visitor's id, and must not write as that visitor.
     let forged = [

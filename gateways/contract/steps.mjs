@@ -66,8 +66,13 @@ const OF_GUESTS = {
   say_often: ({ channel, guest }, word) => channel.say(guest, `${word} `.repeat(350)),
   send: ({ channel, guest }, content) => channel.send(guest, content),
   edit: ({ channel, guest }, text) => channel.edit(guest, text),
+  quote: ({ channel, guest }, quote) => channel.quote(guest, quote),
+  /** The owner answers in the service's own app. */
+  echo: ({ channel, guest }, text) => channel.echo(guest, text),
   file: ({ channel, guest, photo }, wish) => channel.attach(guest, makeFile(wish, photo)),
   update: ({ channel }, content) => channel.update(content),
+  /** Makes a request of the web chat's page, and repeats it until the reply fits. */
+  visitor: (scene, { gets, ...request }) => scene.await(request.op, () => scene.channel.visit(scene.guest, request), gets),
   block_bot: ({ channel, guest }) => channel.blockBot(guest),
   async read(scene, texts) {
     const chat = scene.guest.traits.group ?? scene.guest.number;
@@ -126,6 +131,24 @@ const OF_FAULTS = {
       fits([called, sent.text], [method, text]) && (times -= 1) >= 0 ? status : undefined;
   },
   failures: ({ channel }, codes) => (channel.failures = codes),
+  health: ({ channel }, health) => (channel.health = health),
+  shop_away: ({ stage }, isAway) => (stage.shop.isAway = isAway),
+  /** Makes each read of a folder's files fail until `release: files`, also for root. */
+  unreadable({ held, stage }, folder) {
+    const names = fs.readdirSync(folder).filter((it) => it.endsWith(".json"));
+    const [place, aside] = [folder, stage.host.work].map((it) => (name) => `${it}/${name}`);
+    assert.ok(names.length > 0, "the folder is empty");
+    for (const it of names) {
+      fs.renameSync(place(it), aside(it));
+      fs.symlinkSync(fs.mkdtempSync(aside("empty")), place(it));
+    }
+    const earlier = held.files;
+    held.files = () => {
+      earlier?.();
+      names.splice(0).forEach((it) => fs.renameSync(aside(it), place(it)));
+    };
+  },
+  remove: (_, file) => fs.rmSync(file),
   repeat: ({ channel }) => channel.repeat(),
   /** Calls the port for webhooks without a signature. */
   async unsigned({ channel }, { path, body, headers, gets }) {
@@ -157,6 +180,14 @@ const OF_FAULTS = {
   write: ({ stage }, [file, text]) => stage.host.write(file, text),
   fixture: (_, [name, into]) =>
     fs.cpSync(`${ROOT}/cluster-tests/fixtures/${name}`, into, { recursive: true }),
+  /** Makes the stored waits of a stopped gateway some seconds older. */
+  age_waits({ stage: { host } }, seconds) {
+    const files = fs.globSync([".nanobot/inbox/waits.json", ".openclaw/fleet/waits/*.json"], { cwd: host.home });
+    for (const file of files.map((it) => `${host.home}/${it}`)) {
+      const older = (_, key, ms) => key + (ms - seconds * 1000);
+      fs.writeFileSync(file, fs.readFileSync(file, "utf8").replace(/("(?:since_ms|atMs)": ?)(\d+)/g, older));
+    }
+  },
   await_write: (_, folder) => new Promise((resolve) => fs.watch(folder, resolve).unref()),
 };
 
@@ -203,6 +234,7 @@ const OF_OWNER = {
   /** Keeps a part of the last reply in a variable. */
   keep: ({ variables, reply }, [name, ...path]) =>
     (variables[name] = path.reduce((part, key) => part[key], reply)),
+  keep_number: ({ variables, guest }, name) => (variables[name] = String(guest.number)),
   async stranger({ stage, guest }, decision) {
     const admit = await until("a stranger", () => stage.gateway.findStranger(stage, guest.number));
     if (decision === "admit") await admit();

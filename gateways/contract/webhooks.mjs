@@ -100,6 +100,12 @@ export class Cloud extends Caller {
   keys = { token: SECRET, app_secret: SECRET, verify_token: SECRET, account: "1001", me: [`+${OWNER}`] };
   /** @type {(number | null)[]} For each next answer: the code with which it fails; a negative one fails at once. */
   failures = [];
+  /** @type {Table} */
+  seen = { typings: 0 };
+  /** @type {Table} */
+  health = { can_send_message: "AVAILABLE", entities: [] };
+  /** @type {Table} By number: the ids of the last message and of the last answer. */
+  #last = {};
   /** @type {Map<string, Buffer>} */
   #files = new Map();
 
@@ -109,16 +115,33 @@ export class Cloud extends Caller {
     return this.post("/whatsapp_cloud", body, { "x-hub-signature-256": `sha256=${sign(body)}` });
   }
 
-  /** @type {(content: Table) => Promise<unknown>} */
-  #notify(content) {
+  /** @type {(content: Table, field?: string) => Promise<unknown>} */
+  #notify(content, field = "messages") {
     const value = { messaging_product: "whatsapp", metadata: { phone_number_id: this.keys.account }, ...content };
-    return this.signAndPost({ object: "whatsapp_business_account", entry: [{ id: "1", changes: [{ field: "messages", value }] }] });
+    return this.signAndPost({ object: "whatsapp_business_account", entry: [{ id: "1", changes: [{ field, value }] }] });
+  }
+
+  /** @type {(content: Table) => void} */
+  update(content) {
+    this.deliver(() => this.#notify(content));
+  }
+
+  /** @type {(sender: Sender, text: string) => void} */
+  echo({ number }, body) {
+    const echo = { from: "15550099", to: String(number), id: `wamid.${randomUUID()}`, type: "text", text: { body } };
+    this.deliver(() => this.#notify({ message_echoes: [echo] }, "smb_message_echoes"));
+  }
+
+  /** @type {(sender: Sender, quote: {text: string, of: string}) => void} */
+  quote(sender, { text, of }) {
+    this.send(sender, { text: { body: text }, context: { id: this.#last[sender.number][of] } });
   }
 
   /** @type {(sender: Sender, content: Table) => void} */
   send({ number, name, traits }, content) {
-    const phone = traits.hidesNumber ? undefined : String(number);
+    const phone = traits.hidesNumber ? undefined : String(traits.number ?? number);
     const about = { from: phone, from_user_id: `US.${number}`, id: `wamid.${randomUUID()}`, group_id: traits.group };
+    (this.#last[number] ??= {}).message = about.id;
     const contacts = [{ profile: { name }, wa_id: phone, user_id: about.from_user_id }];
     this.deliver(() => this.#notify({ contacts, messages: [{ ...about, type: Object.keys(content)[0], ...content }] }));
   }
@@ -149,7 +172,11 @@ export class Cloud extends Caller {
     if (parameters.appsecret_proof !== sign(SECRET)) return graphError(100);
     if (this.#files.has(id)) return [200, { url: `${this.keys.server}/files/${id}` }];
     if (id !== this.keys.account) return graphError(100);
-    return edge === "messages" ? this.#accept(parameters) : [200, { id }];
+    if (edge !== "messages") return [200, { id, health_status: parameters.fields === "health_status" ? this.health : undefined }];
+    if (parameters.status !== "read") return this.#accept(parameters);
+    if (!parameters.message_id?.startsWith("wamid.")) return graphError(100);
+    if (parameters.typing_indicator?.type === "text") this.seen.typings += 1;
+    return [200, { success: true }];
   }
 
   /** @type {(message: Table) => Reply} */
@@ -161,6 +188,7 @@ export class Cloud extends Caller {
     if (code < 0) return graphError(-code);
     if (!code) this.emit("text", number, text);
     const about = { id: `wamid.${randomUUID()}`, recipient_id: to, recipient_user_id: recipient, biz_opaque_callback_data };
+    (this.#last[number] ??= {}).answer = about.id;
     void this.#notify({ statuses: [{ ...about, ...(code ? { status: "failed", errors: [{ code }] } : { status: "delivered" }) }] });
     return [200, { messaging_product, messages: [{ id: about.id }] }];
   }
@@ -168,15 +196,28 @@ export class Cloud extends Caller {
 
 export class Slack extends Caller {
   prefix = "U";
-  lacks = ["send", "edit", "file", "owner_reads"];
+  lacks = ["file", "owner_reads"];
+  /** @type {string[]} For each next answer: the error with which it fails. */
+  failures = [];
   /** @type {Table} */
   keys = { token: SECRET, app_secret: SECRET, me: [`U${OWNER}`] };
   #count = 0;
 
   /** @type {(sender: Sender, text: string) => unknown} */
-  say({ number }, text) {
+  say(sender, text) {
+    return this.send(sender, { text });
+  }
+
+  /** @type {(sender: Sender, text: string) => unknown} */
+  edit(sender, text) {
+    const message = { type: "message", user: `U${sender.number}`, text, ts: "1.1" };
+    return this.send(sender, { subtype: "message_changed", user: undefined, message, previous_message: { ...message, text: "old" } });
+  }
+
+  /** @type {(sender: Sender, content: Table) => unknown} Slack sends no `app_mention` in a direct chat. */
+  send({ number }, content) {
     const nowS = String(Math.floor(Date.now() / 1000));
-    const event = { type: "message", channel: `D${number}`, channel_type: "im", user: `U${number}`, text, ts: `${nowS}.${(this.#count += 1)}` };
+    const event = { type: "message", channel: `D${number}`, channel_type: "im", user: `U${number}`, ts: `${nowS}.${(this.#count += 1)}`, ...content };
     const body = JSON.stringify({ type: "event_callback", event });
     const headers = { "x-slack-request-timestamp": nowS, "x-slack-signature": `v0=${sign(`v0:${nowS}:${body}`)}` };
     return this.deliver(() => this.post("/slack", body, headers));
@@ -185,8 +226,10 @@ export class Slack extends Caller {
   /** @type {(path: string, parameters: Table, hasToken: boolean) => Reply} */
   answer(path, { channel = "", text }, hasToken) {
     const number = Number(channel.slice(1));
-    const error = hasToken ? this.blockedBy.has(number) && "channel_not_found" : "invalid_auth";
-    if (!error && path === "/api/chat.postMessage") this.emit("text", number, text);
+    const isAnswer = path === "/api/chat.postMessage";
+    const refusal = this.blockedBy.has(number) ? "channel_not_found" : isAnswer && this.failures.shift();
+    const error = hasToken ? refusal : "invalid_auth";
+    if (!error && isAnswer) this.emit("text", number, text);
     return [200, error ? { ok: false, error } : { ok: true, user_id: "UBOT" }];
   }
 }
@@ -201,6 +244,11 @@ export class Web extends Caller {
   /** @type {(request: Table) => Promise<Table>} */
   async #ask(request) {
     return JSON.parse(await this.post("/chat", JSON.stringify(request), { "x-forwarded-by": "chat" }, 409));
+  }
+
+  /** @type {(sender: Sender, request: Table) => Promise<Table>} */
+  visit({ number }, request) {
+    return this.#ask({ visitor: String(number), version: "", ...request });
   }
 
   /** @returns {Promise<never>} */
@@ -236,7 +284,7 @@ export async function useCrabline(channel, modules, folder) {
   const name = isCloud ? "whatsapp" : "slack";
   const servers = await import(`${modules}/@openclaw/crabline/dist/src/servers/${name}.js`);
   const onEvent = ({ path, body, accepted }) => {
-    if (!accepted || !/messages?$/i.test(path)) return;
+    if (!accepted || !/messages?$/i.test(path) || !body.text) return;
     channel.emit("text", Number(body.to ?? body.channel.slice(1)), body.text.body ?? body.text);
   };
   const options = { onEvent, recorderPath: `${folder}/${name}.jsonl`, signingSecret: SECRET, eventsRequestUrl: `${channel.address()}/slack` };

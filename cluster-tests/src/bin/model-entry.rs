@@ -52,6 +52,10 @@ impl Backend for NoNode {
         no_node()
     }
 
+    async fn open_web_chat(&self, _: &AgentId, _: &str) -> Result<Box<dyn Connection>, Status> {
+        no_node()
+    }
+
     async fn open_route(&self, _: &AgentId) -> Result<Box<dyn Connection>, Status> {
         no_node()
     }
@@ -77,6 +81,8 @@ impl Backend for NoNode {
     fn note_test_call(&self, _: &str, _: &str) -> bool {
         false
     }
+
+    fn note_test_success(&self, _: &str, _: &str) {}
 
     fn probe_soon(&self, _: &AgentId) {}
 
@@ -163,7 +169,8 @@ async fn main() -> Result<()> {
         ..FleetRoutes::default()
     };
     let entry = Arc::new(Entry::new(Arc::new(node), folder.as_ref()));
-    let routes = SetRoutesRequest { fleets: [("shop".into(), fleet)].into(), ..Default::default() };
+    let fleets = [("shop".into(), fleet)].into();
+    let routes = SetRoutesRequest { fleets, page_host: "bots.test".into(), ..Default::default() };
     entry.set_routes(Request::new(routes)).await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     writeln!(io::stdout(), "{}", listener.local_addr()?.port())?;

@@ -121,7 +121,8 @@ fn play(cluster: &mut Cluster, history: &History, number: u32) {
 
 /// Returns the verdicts against the history of some rounds, and the folder with its pictures.
 fn failures(mutant: Option<&'static str>, rounds: u32) -> (Vec<String>, PathBuf) {
-    let mut cluster = Cluster::hosts(HOSTS).plant(mutant).form(HOSTS, "default");
+    let hosts = Cluster::hosts(HOSTS).timers("voter_steady_leases = 1").plant(mutant);
+    let mut cluster = hosts.form(HOSTS, "default");
     cluster.ok(&["placement", "set", "--voters", "5"]);
     until(60, "five voters", || cluster.nodes()?.iter().all(|it| it.votes).then_some(()));
     let history = History::new();

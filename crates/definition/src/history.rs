@@ -292,6 +292,7 @@ pub struct Conversation {
     is_blocked: bool,
     waits_since_ms: u64,
     wait_reason: String,
+    guest_address: String,
 }
 
 /// The command's form of [`v1::ConversationMessage`].
@@ -370,6 +371,7 @@ impl From<Conversation> for v1::Conversation {
             blocked: it.is_blocked,
             wait_time: known_time(it.waits_since_ms).map(timestamp),
             wait_reason: one_line(&it.wait_reason, LINE_CHARS_MAX),
+            guest_address: one_line(&it.guest_address, LINE_CHARS_MAX),
         }
     }
 }

@@ -56,6 +56,12 @@ pub trait Backend: Send + Sync {
     /// reached now. No byte has reached the agent then.
     async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status>;
 
+    /// Connects to the web chat of a bot.
+    ///
+    /// # Errors
+    /// Like [`Self::open_public`], and for each agent without the channel `web`.
+    async fn open_web_chat(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status>;
+
     /// Connects to the first port of the agent behind a model route.
     ///
     /// # Errors
@@ -84,6 +90,9 @@ pub trait Backend: Send + Sync {
 
     /// Returns whether a conversation is a test, and then records the call of a tool.
     fn note_test_call(&self, conversation: &str, tool: &str) -> bool;
+
+    /// Records that a tool has given a test a result that is no error.
+    fn note_test_success(&self, conversation: &str, tool: &str);
 
     /// Lets the node read soon which guests of a bot wait.
     fn probe_soon(&self, id: &AgentId);

@@ -26,6 +26,16 @@ function stateWords({ channel, blocked, takenOver }, canChange) {
   return canChange ? "The bot answers this guest." : "At present you can only read this chat.";
 }
 
+/** @type {(conversation: Api.Conversation) => import("./dom.js").Child} Repeats nothing of the title. */
+function aboutGuest({ guest, guestName, guestAddress: address }) {
+  if (!guest.startsWith("web:")) return guestName.trim() && guest;
+  // A visitor must add no recipient and no text to the owner's mail.
+  const href = (/^[\w.+'-]+@[\w.-]+$/.test(address) && `mailto:${address}`) ||
+    (/^\+?[\d ()/.-]+$/.test(address) && `tel:${address.replace(/[^+\d]/g, "")}`);
+  const shown = element("bdi", address);
+  return ["Web chat", address && [" · ", href ? element("a.address", { href }, shown) : shown, " (not verified)"]];
+}
+
 /** @type {(name: string, conversation: string, refresh: () => Promise<void>) => Controls} */
 function takeoverControls(name, conversation, refresh) {
   const request = { name, conversation };
@@ -114,7 +124,7 @@ export function conversationScreen(name, id) {
     const number = ++polls;
     const [conversation, { agent }] = await Promise.all([transcript.load(), read("member", name), listOthers()]);
     if (isErased || number !== polls || !conversation) return;
-    say("", element("bdi.cut", guestTitle(conversation)), conversation.guest);
+    say("", element("bdi.cut", guestTitle(conversation)), aboutGuest(conversation));
     for (const it of [takeover, guest]) it.update(conversation, takesChanges(agent));
     body.hidden = chat.hidden = false;
   };

@@ -17,9 +17,12 @@ const LOADED_MAX = 50000;
 const EXPORT_MAX = 100e6;
 export const POLL_MS = 10000;
 
+/** @type {(guest: string) => string} Notifications have the same label, from `guests.rs`. */
+const labelOf = (guest) => (guest.startsWith("web:") ? `Visitor ${guest.slice(4, 8).toUpperCase()}` : guest);
+
 /** @type {(conversation: Api.Conversation) => string} */
 export function guestTitle({ guestName, guest, id }) {
-  return guestName.trim() || guest || id;
+  return guestName.trim() || labelOf(guest) || id;
 }
 
 /** @type {(agent: Agent) => boolean} Only a running bot can change its conversations. */
@@ -88,7 +91,7 @@ export function conversationList(name) {
   let shown = ROWS;
   const draw = () => {
     const query = filter.value.trim().toLowerCase();
-    const found = known.filter((it) => `${it.guestName} ${it.guest}`.toLowerCase().includes(query));
+    const found = known.filter((it) => `${it.guestName} ${it.guest} ${labelOf(it.guest)} ${it.guestAddress}`.toLowerCase().includes(query));
     refill(rows, found.slice(0, shown).map((it) => row(name, it)),
       found.length === 0 && element("p.entry.dim", "No guest matches."));
     more.hidden = found.length <= shown && !isPartial;
@@ -139,7 +142,7 @@ export function conversationsScreen(name) {
       isEmpty ? "A chat appears here when a guest writes to the bot." : waitingWords(agent.waitingGuests));
     list.update(page);
     refill(blocked, page.blockedGuests.map((it) =>
-      element("li.entry", element("span", it), takesChanges(agent) && unblock(it))));
+      element("li.entry", element("span", labelOf(it)), takesChanges(agent) && unblock(it))));
     list.card.hidden = save.hidden = isEmpty;
     blockedCard.hidden = page.blockedGuests.length === 0;
     body.hidden = false;

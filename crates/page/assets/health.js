@@ -27,6 +27,8 @@ const PROBLEMS = {
   BUDGET_LOW: "The budget is nearly used up",
   BUDGET_SPENT: "The budget is used up",
   CHANGE_STOPPED: "An update has not been completed",
+  CHANNEL_ACCOUNT_FAULT: "A chat service reports a fault of the account",
+  INBOX_DAMAGED: "A stored message cannot be read",
   MODEL_CALLS_FAILING: "Requests to the AI model keep failing",
   OWNER_UNREACHABLE: "You get no message when the bot calls a person. Ask the operator for a notifier",
   PRICE_MISSING: "The AI model is blocked until it has a price",

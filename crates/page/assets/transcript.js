@@ -1,4 +1,4 @@
-// Loads and shows the messages of one conversation. Only the bot's texts are Markdown.
+// Loads and shows the messages of one conversation. Only answers are Markdown.
 
 import { button, element, moment } from "./dom.js";
 import { outcomeLine, report } from "./forms.js";
@@ -40,7 +40,7 @@ function messageRow(name, { author, createTime, text: stored, toolCalls, undeliv
     toolCalls.map(toolCall),
     (text || files.length > 0) && element("p.hint", about),
     files.map((it) => guestFile(name, it)),
-    text && element(bubble, { dir: "auto" }, author === "AUTHOR_BOT" ? markdown(text) : text),
+    text && element(bubble, { dir: "auto" }, author === "AUTHOR_GUEST" ? text : markdown(text)),
     MARKS[undelivered] && element("p.bad", MARKS[undelivered]));
 }
 

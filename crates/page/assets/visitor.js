@@ -1,21 +1,23 @@
-// The web chat in a visitor's browser. Texts enter the page only as text nodes.
+// The web chat in a visitor's browser: talks to the bot, and to `widget.js` on the shop's page.
 //
 // The browser keeps the visitor's secret, and each message until the bot has confirmed it.
 
-/** @typedef {{id: string, text: string, own: boolean}} Message */
+import { TEXTS } from "./visitor-texts.js";
+import * as view from "./visitor-view.js";
+
+/** @import { Message, State } from "./visitor-view.js" */
 
 const ADDRESS = location.pathname.replace(/\/$/, "");
+const READ_KEY = `${ADDRESS} read`;
 const QUIET_WAIT_S = 50;
 // A short wait soon notices that this node has died.
 const BUSY_WAIT_S = 3;
 const BUSY_MS = 120000;
 const SLACK_S = 4;
 const RETRY_MS = 500;
+const CONTACT_MS = 20000;
 
-const log = /** @type {HTMLElement} */ (document.querySelector("[role=log]"));
-const state = /** @type {HTMLElement} */ (document.querySelector("[role=status]"));
-const field = /** @type {HTMLTextAreaElement} */ (document.querySelector("textarea"));
-const form = /** @type {HTMLFormElement} */ (field.form);
+const { field } = view;
 
 /** @type {() => string} */
 const random = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (it) => it.toString(16).padStart(2, "0")).join("");
@@ -24,12 +26,17 @@ const random = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (it)
 const kept = { secret: random(), unsent: [] };
 /** @type {Message[]} */
 let messages = [];
+/** @type {State} */
+let state = {};
 let version = "";
 /** @type {string | undefined} */
 let unchangedAt;
 let busyUntil = Date.now() + BUSY_MS;
 let refusal = "";
+let trouble = "";
 let isClosed = false;
+let isVisible = parent === window;
+let readId = "";
 let interruption = new AbortController();
 
 /** @type {(work: () => unknown) => void} Some browsers give a frame no storage. */
@@ -37,42 +44,51 @@ function withStorage(work) {
   try {
     work();
   } catch {
-    refusal = "This browser will forget the chat when you leave the page.";
+    refusal = TEXTS.forgets;
   }
 }
 
 const save = () => withStorage(() => localStorage.setItem(ADDRESS, JSON.stringify(kept)));
 
-/** @type {(message: Message) => HTMLElement} */
-function bubble({ id, text, own }) {
-  const made = Object.assign(document.createElement("p"), { className: own ? "own" : "" });
-  made.dataset.id = id;
-  made.append(Object.assign(document.createElement("b"), { textContent: own ? "You: " : "Answer: " }));
-  made.append(Object.assign(document.createElement("bdi"), { textContent: text }));
-  return made;
+/** @type {() => number} Also marks the answers as read while the visitor sees them. */
+function countUnread() {
+  withStorage(() => (readId = localStorage.getItem(READ_KEY) ?? ""));
+  const lastId = messages.at(-1)?.id;
+  const isKnown = !readId || messages.some((it) => it.id === readId);
+  // Another tab may have read further than this one has loaded.
+  const isSeen = isVisible && !document.hidden && (isKnown || document.hasFocus());
+  if (isSeen && lastId && lastId !== readId) {
+    readId = lastId;
+    withStorage(() => localStorage.setItem(READ_KEY, lastId));
+  }
+  const lastRead = messages.findLastIndex((it) => it.own || it.id === readId);
+  return messages.slice(lastRead + 1).filter((it) => !it.is_notice).length;
 }
 
-/** @type {(trouble?: string) => void} Keeps known rows, so that a screen reader reads only the news. */
-function draw(trouble) {
+function draw() {
+  const unread = countUnread();
   const all = [...messages, ...kept.unsent.filter(({ id }) => messages.every((it) => it.id !== id))];
-  const rows = new Map([...log.querySelectorAll("p")].map((it) => [it.dataset.id, it]));
-  for (const [id, row] of rows) if (all.every((it) => it.id !== id)) row.remove();
-  all.forEach((message, index) => {
-    const row = rows.get(message.id) ?? bubble(message);
-    if (log.children.item(index) !== row) log.insertBefore(row, log.children.item(index));
-  });
-  if (all.some((it) => !rows.has(it.id))) log.scrollTop = log.scrollHeight;
-  const progress = kept.unsent.length > 0 ? "Sending…" : all.at(-1)?.own && "Sent. Waiting for an answer…";
-  const words = trouble || refusal || progress || "";
-  if (state.textContent !== words) state.textContent = words;
+  const words = trouble || refusal || (kept.unsent.length > 0 ? TEXTS.sending : "");
+  view.draw(all, { ...state, is_writing: state.is_writing && !trouble }, words);
+  document.title = unread ? `(${unread}) ${view.TITLE}` : view.TITLE;
+  // Only the sites in `origins` can be the parent, and they learn no text of the chat.
+  const hasChat = all.length > 0 || !version;
+  const told = { color: view.COLOR, ink: view.INK, unread, news: TEXTS.news, hasChat };
+  if (parent !== window) parent.postMessage(told, "*");
+}
+
+/** @type {(wish: object, signal: AbortSignal) => Promise<Response>} */
+function request(wish, signal) {
+  const headers = { authorization: `Bearer ${kept.secret}` };
+  const body = JSON.stringify(wish);
+  return fetch(ADDRESS, { method: "POST", headers, body, signal, credentials: "omit" });
 }
 
 /** @type {(wish: object, limitS: number) => Promise<Response>} */
 async function post(wish, limitS) {
   const own = (interruption = new AbortController());
   setTimeout(() => own.abort("late"), limitS * 1000);
-  const headers = { authorization: `Bearer ${kept.secret}` };
-  const response = await fetch(ADDRESS, { method: "POST", headers, body: JSON.stringify(wish), signal: own.signal, credentials: "omit" });
+  const response = await request(wish, own.signal);
   isClosed = response.status === 404;
   return response;
 }
@@ -83,10 +99,14 @@ async function send(message, slackS) {
   // A bot that is stopped, for example for a restore, answers 404 until it is back.
   if (response.status >= 500 || response.status === 404) throw new Error();
   if (!response.ok) {
-    refusal = await response.text();
+    refusal = TEXTS.refused;
     field.value = [field.value, message.text].filter(Boolean).join("\n");
   } else if (messages.every((it) => it.id !== message.id)) {
     messages.push(message);
+    state.is_writing = !state.is_taken_over;
+    // The next read replaces this guess, even if the chat looks as before.
+    version = "";
+    unchangedAt = undefined;
   }
   kept.unsent.shift();
   save();
@@ -97,7 +117,10 @@ async function receive(slackS) {
   const waitS = Date.now() < busyUntil ? BUSY_WAIT_S : QUIET_WAIT_S;
   const news = await (await post({ version, wait_s: waitS, unchanged_at: unchangedAt }, waitS + slackS)).json();
   unchangedAt = news.unchanged_at;
-  if (news.messages) ({ messages, version } = news);
+  if (!news.messages) return;
+  ({ messages, version } = news);
+  // A bot of release 0.6.0 tells no state.
+  state = news.state ?? { is_writing: messages.at(-1)?.own };
 }
 
 /** @type {(ms: number) => Promise<unknown>} A new message ends the pause. */
@@ -113,23 +136,48 @@ async function keepTalking() {
     try {
       await (kept.unsent.length > 0 ? send(kept.unsent[0], slackS) : receive(slackS));
       failures = 0;
+      trouble = "";
       draw();
       if (messages.length + kept.unsent.length === 0) await pause(BUSY_MS);
     } catch {
       if (interruption.signal.reason === "message") continue;
       failures += 1;
-      draw(isClosed ? "This chat is closed right now. This page keeps trying." : "Connecting again…");
+      trouble = isClosed ? TEXTS.closed : TEXTS.connecting;
+      draw();
       await pause(RETRY_MS * Math.min(20, failures));
     }
   }
 }
 
-form.addEventListener("submit", (event) => {
+/** @type {(typed: unknown) => string} Half of an emoji would be no valid text. */
+const wellFormed = (typed) =>
+  new TextDecoder().decode(new TextEncoder().encode(String(typed).trim()));
+
+/** @type {() => void} A phone's keyboard would cover the greeting. */
+function focusField() {
+  if (!matchMedia("(pointer: coarse)").matches) field.focus();
+}
+
+view.contactForm.addEventListener("submit", async (event) => {
   event.preventDefault();
-  // Half of an emoji would be no valid text.
-  const text = new TextDecoder().decode(new TextEncoder().encode(field.value.trim()));
+  const typed = new FormData(view.contactForm);
+  const [name, address] = ["name", "address"]
+    .map((it) => wellFormed(typed.get(it)).replace(/\p{Cc}/gu, " "));
+  const response = await request({ name, address }, AbortSignal.timeout(CONTACT_MS))
+    .catch(() => undefined);
+  refusal = response?.ok ? "" : TEXTS.refused;
+  if (response?.ok) {
+    Object.assign(state, { name, address });
+    view.showContactForm(false);
+    focusField();
+  }
+  draw();
+});
+view.composer.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const text = wellFormed(field.value);
   if (!text) return;
-  field.value = refusal = "";
+  field.value = field.dir = refusal = "";
   busyUntil = Date.now() + BUSY_MS;
   if (kept.unsent.push({ id: random(), text, own: true }) === 1) interruption.abort("message");
   save();
@@ -139,13 +187,22 @@ form.addEventListener("submit", (event) => {
 field.addEventListener("keydown", (event) => {
   if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
   event.preventDefault();
-  form.requestSubmit();
+  view.composer.requestSubmit();
 });
-addEventListener("focus", () => field.focus());
+const close = () => parent.postMessage({ closes: true }, "*");
+view.closer.addEventListener("click", close);
+addEventListener("keydown", (event) => event.key === "Escape" && !event.isComposing && close());
+addEventListener("message", ({ source, data }) => {
+  if (source !== parent || typeof data?.isOpen !== "boolean") return;
+  isVisible = data.isOpen;
+  view.closer.hidden = false;
+  if (data.takesFocus) focusField();
+  draw();
+});
+for (const name of ["storage", "visibilitychange"]) addEventListener(name, draw);
 
 withStorage(() => Object.assign(kept, JSON.parse(localStorage.getItem(ADDRESS) ?? "{}")));
 save();
 draw();
+if (isVisible) focusField();
 void keepTalking();
-
-export {};

@@ -1,19 +1,117 @@
-// Adds a button for a bot's web chat to another site. The frame loads only after a click.
+// Adds a button for a bot's web chat to another site. Until a visitor opens the chat, this script
+// loads and stores nothing. Afterwards the frame stays hidden on each page, and counts new answers.
 {
   const tag = /** @type {HTMLScriptElement} */ (document.currentScript);
-  const label = tag.dataset.label ?? "Chat";
-  const corner = "position: fixed; right: 16px; z-index: 2147483647; box-shadow: 0 2px 16px #0005; border: 0;";
-  const frame = Object.assign(document.createElement("iframe"), { title: label, src: new URL(tag.dataset.bot ?? "", tag.src).href });
-  frame.style.cssText = `${corner} bottom: 76px; width: min(400px, 100vw - 32px); height: min(600px, 100dvh - 92px); border-radius: 14px`;
-  frame.addEventListener("load", () => frame.contentWindow?.focus());
-  const toggle = Object.assign(document.createElement("button"), { type: "button", textContent: label, ariaExpanded: "false" });
-  toggle.style.cssText = `${corner} bottom: 16px; height: 48px; padding: 0 24px; border-radius: 24px; ` +
-    "background: #14609c; color: #fff; font: 600 16px system-ui, sans-serif; cursor: pointer";
-  toggle.addEventListener("click", () => {
-    if (frame.isConnected) frame.remove();
-    else toggle.after(frame);
-    toggle.ariaExpanded = String(frame.isConnected);
+  const address = new URL(tag.dataset.bot ?? "", tag.src);
+  const KEY = `fleet-chat ${address.href}`;
+  const LISTENS_MS = 30 * 86400000;
+  const PHONE = matchMedia("(max-width: 480px), (max-height: 480px)");
+  const SHAPES = {
+    closed: "M5 4h14a2 2 0 012 2v9a2 2 0 01-2 2h-8l-5 4v-4H5a2 2 0 01-2-2V6a2 2 0 012-2z",
+    open: "M5 9l7 7 7-7",
+  };
+  /** @type {Record<string, string>} Made by a model. The other languages say "Chat". */
+  const NAMES = { ar: "محادثة", ja: "チャット", ru: "Чат", tr: "Sohbet", zh: "在线咨询" };
+  const label = tag.dataset.label ?? NAMES[navigator.language.slice(0, 2)] ?? "Chat";
+
+  /** @type {(work: () => any) => any} A browser may refuse storage. */
+  const attempt = (work) => {
+    try {
+      return work();
+    } catch {
+      return undefined;
+    }
+  };
+  /** @type {{color: string, ink: string, openedAt: number} | undefined} Exists with a chat. */
+  const kept = attempt(() => JSON.parse(localStorage[KEY]));
+  let openedAt = kept?.openedAt ?? 0;
+  let isOpen = Boolean(attempt(() => sessionStorage[KEY]));
+  let isReady = false;
+  let takesFocus = false;
+  let shown = { color: tag.dataset.color ?? "#14609c", unread: 0, news: "", ...kept };
+
+  const frame = Object.assign(document.createElement("iframe"), { title: label });
+  const toggle = Object.assign(document.createElement("button"), { type: "button" });
+  const badge = document.createElement("span");
+  const [icon, shape] = ["svg", "path"]
+    .map((it) => document.createElementNS("http://www.w3.org/2000/svg", it));
+  icon.setAttribute("viewBox", "0 0 24 24");
+  icon.style.cssText = `width: 26px; height: 26px; fill: none; stroke: currentColor;
+    stroke-width: 2; stroke-linecap: round; stroke-linejoin: round`;
+  icon.append(shape);
+  toggle.append(icon, tag.dataset.label ?? "", badge);
+
+  const draw = () => {
+    const corner = `all: revert; position: fixed; inset-inline-end: 16px; z-index: 2147483647;
+      border: 0; box-shadow: 0 4px 24px #0005;`;
+    const isCovered = isOpen && isReady && PHONE.matches;
+    // A frame that has failed has no button of its own, so it must not cover this one.
+    const place = isCovered ? "inset: 0; width: 100%; height: 100%"
+      : `bottom: 84px; width: min(400px, 100vw - 32px); height: min(640px, 100dvh - 100px);
+        border-radius: 16px`;
+    frame.style.cssText = `${corner} ${place}; background: Canvas;
+      display: ${isOpen ? "block" : "none"}`;
+    toggle.style.cssText = `${corner} bottom: 16px; display: ${isCovered ? "none" : "flex"};
+      align-items: center; gap: 8px; height: 56px; padding: 0 ${tag.dataset.label ? 20 : 15}px;
+      border-radius: 28px; font: 600 16px system-ui, sans-serif; cursor: pointer`;
+    toggle.style.backgroundColor = shown.color;
+    // Until the frame has named its ink, the browser chooses by the colour's lightness.
+    toggle.style.color = "#fff";
+    toggle.style.color = shown.ink ?? `lch(from ${shown.color} calc((49.5 - l) * infinity) 0 0)`;
+    const unread = isOpen ? 0 : shown.unread;
+    badge.textContent = unread > 9 ? "9+" : String(unread);
+    badge.style.cssText = `all: revert; position: absolute; top: -4px; inset-inline-end: -4px;
+      min-width: 22px; border-radius: 11px; box-shadow: 0 0 0 2px #fff;
+      background: #d11a2a; color: #fff;
+      font: 700 13px/22px system-ui, sans-serif; display: ${unread ? "block" : "none"}`;
+    shape.setAttribute("d", isOpen ? SHAPES.open : SHAPES.closed);
+    toggle.setAttribute("aria-label", unread ? `${label}, ${shown.news}: ${unread}` : label);
+    toggle.setAttribute("aria-expanded", String(isOpen));
+  };
+
+  const load = () => {
+    frame.src = address.href;
+    if (!frame.isConnected) toggle.after(frame);
+  };
+
+  const tellFrame = () => {
+    if (takesFocus) frame.focus();
+    frame.contentWindow?.postMessage({ isOpen, takesFocus }, address.origin);
+    takesFocus = false;
+  };
+
+  /** @type {(wish: boolean) => void} */
+  const setOpen = (wish) => {
+    isOpen = takesFocus = wish;
+    openedAt = Date.now();
+    attempt(() => (isOpen ? sessionStorage.setItem(KEY, "open") : sessionStorage.removeItem(KEY)));
+    draw();
+    if (isReady) tellFrame();
+    else if (isOpen) load();
+    if (!isOpen) toggle.focus();
+  };
+
+  addEventListener("message", ({ source, origin, data }) => {
+    if (source !== frame.contentWindow || origin !== address.origin) return;
+    if (data.closes) return setOpen(false);
+    const isFirst = !isReady;
+    isReady = true;
+    shown = data;
+    const { color, ink } = shown;
+    const text = JSON.stringify({ color, ink, openedAt });
+    attempt(() => (data.hasChat ? localStorage.setItem(KEY, text) : localStorage.removeItem(KEY)));
+    draw();
+    if (isFirst) tellFrame();
   });
-  if (document.body) document.body.append(toggle);
-  else addEventListener("DOMContentLoaded", () => document.body.append(toggle));
+  toggle.addEventListener("click", () => setOpen(!isOpen));
+  PHONE.addEventListener("change", draw);
+
+  const start = () => {
+    draw();
+    document.body.append(toggle);
+    if (isOpen) openedAt = Date.now();
+    if (isOpen || (kept && Date.now() < openedAt + LISTENS_MS)) load();
+  };
+  if (document.body) start();
+  else addEventListener("DOMContentLoaded", start);
 }

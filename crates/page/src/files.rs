@@ -54,11 +54,32 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("usage.js"),
 ];
 
+/// The further files of the web chat, which the owners' page does not load.
+const OF_VISITORS: &[(&str, &str, &str)] = &[
+    ("/visitor.html", "text/html; charset=utf-8", include_str!("../assets/visitor.html")),
+    ("/visitor.css", "text/css", include_str!("../assets/visitor.css")),
+    script!("visitor.js"),
+    script!("visitor-texts.js"),
+    script!("visitor-view.js"),
+    script!("widget.js"),
+];
+/// The renderer that guest and owner share.
+const SHARED: [&str; 3] = ["/markdown.js", "/dom.js", "/vendor/marked.js"];
+
+/// Like [`find`], for a file of the web chat.
+pub(crate) fn find_for_visitor(path: &str) -> Option<(&'static str, String)> {
+    find_in(if SHARED.contains(&path) { FILES } else { OF_VISITORS }, path)
+}
+
 /// Returns the type and the text of the file at a path.
 ///
 /// A debug build prefers the folder in `FLEET_PAGE_ASSETS`, so that an edit needs no build.
 pub(crate) fn find(path: &str) -> Option<(&'static str, String)> {
-    let (path, kind, text) = FILES.iter().find(|(known, ..)| *known == path)?;
+    find_in(FILES, path)
+}
+
+fn find_in(files: &[(&str, &'static str, &str)], path: &str) -> Option<(&'static str, String)> {
+    let (path, kind, text) = files.iter().find(|(known, ..)| *known == path)?;
     let name = if *path == "/" { "/index.html" } else { path };
     let folder = std::env::var("FLEET_PAGE_ASSETS").ok().filter(|_| cfg!(debug_assertions));
     let edited = folder.and_then(|folder| std::fs::read_to_string(folder + name).ok());

@@ -14,6 +14,7 @@ mod codec;
 pub mod convert;
 pub mod csv;
 pub mod error;
+pub mod guests;
 pub mod inspect;
 pub mod json;
 pub mod later_fields;

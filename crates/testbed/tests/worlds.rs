@@ -3,7 +3,7 @@
 use fleet_testbed::worlds::Search;
 
 /// The seeds of each run.
-const USUAL: &str = "0,5,10,36,52,70,88,103";
+const USUAL: &str = "0,5,10,36,52,70,88,103,205";
 
 fn seeds(part: &str) -> std::ops::Range<u64> {
     let number = |text: &str| text.trim().parse::<u64>().expect("FLEET_WORLDS like 7,100..200");

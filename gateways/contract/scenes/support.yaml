@@ -29,17 +29,27 @@ a price among 5,000 rows takes one search:
 
 a guest fetches a person, and the bot answers what the person leaves open:
   steps:
-    - {model: &calls {calls: {name: call_person, arguments: {reason: a zeppelin}}}, say: Q1, read: A1, owner_reads: "~waits.*{number}"}
+    - {model: &calls {calls: {name: call_person, arguments: {reason: a zeppelin}}}, say: Q1, read: A1, owner_reads: "~waits.*https://bots.test/#fleets/shop/agents/bot/chats/.*{number}"}
     - {say: Q2, read: A2, model: {}, report: {waiting_guests: 1}}
     - {guest: Bo, say: Q3, read: A3}
     - {guest: Ada, owner: {op: list, guest: "", limit: 1, gets: {conversations: [{guest: "{guest}", wait_reason: a zeppelin}]}}}
     - {keep: [page, next], owner: {op: list, guest: "", limit: 1, cursor: "{page}", gets: {conversations: [{preview: A3}]}}}
     - owner: {op: take_over}
     - {owner: {op: answer, text: Marta here, request_id: "1"}, read: Marta here, report: {waiting_guests: 0}}
-    - {say: Q4, owner_reads: "~waits.*{number}", report: {waiting_guests: 1}}
+    - {say: Q4, report: {waiting_guests: 1, wait_ms: 0}}
     - {owner: {op: hand_back}, read: A4, report: {waiting_guests: 0}, transcript: '~"guest: Q4","bot: A4"]'}
     - {model: *calls, say: Q5, read: A5, owner_reads: ~waits, settle: true}
     - {owner: {op: erase}, home_lacks: [zeppelin], report: {waiting_guests: 0}}
+
+an owner hears a name, and is called again only after she has stopped answering:
+  only: [telegram]
+  steps:
+    - {model: *calls, say: Q1, read: A1, owner_reads: "~waits for a person: Ada. ", settle: true}
+    - {model: {}, owner: {op: take_over}}
+    - {owner: {op: answer, text: Marta here, request_id: "1"}, read: Marta here}
+    - {say: Q2, report: {waiting_guests: 1, wait_ms: 0}, settle: true, stop: SIGTERM}
+    - {age_waits: 301, start: {}, report: {waiting_guests: 1, wait_ms: ">0"}, owner_reads: "~person: Ada. "}
+    - {owner: {op: hand_back}, read: A2}
 
 a takeover during a call does not book twice:
   only: [telegram]
@@ -113,3 +123,10 @@ forty cuts around a call neither double nor lose a booking:
                 - {new_guest: true, hold: model, say: "Q{number}", turns: {"Q{number}": 1}}
                 - {release: model, pause_s: "{it}", cut: {}, start: {}, read: Booked, settle: true}
     - shop: {bookings: 40, guests: 40}
+
+a bot keeps its tools on a node that has never reached their server:
+  slow: true
+  only: [nanobot, telegram]
+  steps:
+    - {say: Q1, read: A1, settle: true, copy: true, cut: {}, shop_away: true, start: {}}
+    - {model: {calls: {name: bot__book, arguments: {}}}, say: Q2, read: A2, shop_away: false, request: ~was not called}

@@ -1,8 +1,11 @@
 """Decides what the people who write to a bot may do. The node states the bot in `GATEWAY_BOT`."""
 
 import json
+import math
 import os
+import re
 from dataclasses import dataclass, field, fields
+from typing import Any
 
 VARIABLE: str = "GATEWAY_BOT"
 # The tools and commands that each name of `allow` opens. Those of a later version stay closed.
@@ -33,6 +36,14 @@ def person_of(channel: str, sender: object) -> str:
             return str(sender)
 
 
+def comparable(channel: str, sender: object) -> str:
+    """WhatsApp lacks the ninth digit of older numbers in Brazil, and adds a 1 in Mexico."""
+    person = person_of(channel, sender)
+    if not channel.startswith("whatsapp"):
+        return person
+    return re.sub(r"^(55\d\d)9(?=[6-9]\d{7}$)|^(52)1(?=\d{10}$)", r"\1\2", person)
+
+
 @dataclass(frozen=True)
 class Bot:
     # The build tries the tuning with these defaults, which need every patch.
@@ -46,18 +57,25 @@ class Bot:
     # The tools that the node carries out.
     tools: list[str] = field(default_factory=list)
     me: dict[str, list[str]] = field(default_factory=dict)
+    # The look of the web chat, and its `forget_after_s`.
+    web: dict[str, Any] = field(default_factory=dict)
 
     @property
     def has_guests(self) -> bool:
         return self.audience != "me"
+
+    def kept_s(self, channel: str) -> float:
+        """Returns the time after which a quiet conversation is erased. It may be infinite."""
+        of_web = self.web.get("forget_after_s") if channel == "web" else 0
+        return float(min(self.forget_after_s or math.inf, of_web or math.inf))
 
     def opens(self, ability: str) -> bool:
         return not self.has_guests or ability in self.allow
 
     def is_guest(self, channel: str, sender: object) -> bool:
         stated = self.me.get("mail" if channel == "email" else channel, [])
-        owners = {person_of(channel, it) for it in stated}
-        return self.has_guests and person_of(channel, sender) not in owners
+        owners = {comparable(channel, it) for it in stated}
+        return self.has_guests and comparable(channel, sender) not in owners
 
     def offers_tool(self, name: str) -> bool:
         if name.startswith("mcp_"):

@@ -1,17 +1,20 @@
 """The inbox of a bot, which adds the rules for guests to the way of each message."""
 
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import fleet_admission
 import fleet_desk
+import fleet_people
 from fleet_attachments import words_of_all
 from fleet_bot import BOT
 from fleet_controls import controls, keep_forgetting, keep_unanswered
 from fleet_patch import find
 from fleet_questions import KEY, Inbox, Question
-from fleet_store import spawn, warn
+from fleet_service import services
+from fleet_store import read_patiently, spawn, warn
 
 ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
 
@@ -22,8 +25,10 @@ class BotInbox(Inbox):
 
     async def load(self) -> None:
         self.agent.register_runtime_context_provider(self.local_time)
+        with self.store.dropping_if_damaged(fleet_people.PEOPLE):
+            fleet_people.load(read_patiently(fleet_people.PEOPLE))
         await super().load()
-        if BOT.forget_after_s:
+        if BOT.forget_after_s or "forget_after_s" in BOT.web:
             spawn(keep_forgetting())
 
     async def local_time(self, _request: Any) -> Any:
@@ -57,6 +62,17 @@ class BotInbox(Inbox):
             else:
                 await fleet_desk.give_notice(message)
                 await super().publish(question)
+
+    async def before_step(self, step: Any) -> None:
+        await super().before_step(step)
+        if keys := self.in_turn(step.session_key):
+            spawn(self.show_typing(self.questions[keys[-1]].message))
+
+    async def show_typing(self, asked: Any) -> None:
+        # The answer does not depend on the sign.
+        with suppress(Exception):
+            channel = self.manager.get_channel(asked.channel)
+            await services[asked.channel].show_typing(channel, asked)
 
     async def after_step(self, step: Any) -> None:
         """Names a model's error, whose words nanobot hides because they can quote a guest."""

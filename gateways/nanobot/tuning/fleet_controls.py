@@ -34,12 +34,13 @@ from fleet_sessions import (
     Refusal,
     Session,
     Sessions,
+    all_ids,
     author_of,
     guest_id,
     split_guest,
     true_guest,
 )
-from fleet_store import fingerprint, spawn, warn
+from fleet_store import fingerprint, read_patiently, spawn, warn
 
 # Most blocked guests, and most conversations that are taken over.
 ENTRIES_MAX: int = 1000
@@ -52,6 +53,8 @@ RETENTION_BATCH: int = 200
 TURN: str = "_fleet_turn"
 # In the message of a hand-back: that key, so that a repeated call of a tool books only once.
 RESUMES: str = "_fleet_resumes"
+# In an outgoing message: true for an answer in a takeover. `say` may pass on a task's result.
+BY_PERSON: str = "_fleet_person"
 WHATSAPP_WINDOW_S: float = 24 * 3600
 NO_CHANNEL: str = "it has no such channel: copy the guest from `conversation list`"
 THREAD_KEYS: tuple[str, ...] = ("message_thread_id", "thread_root_event_id", "subject")
@@ -71,7 +74,7 @@ class Controls:
         self.blocked: set[str] = set()
         self.taken_over: dict[str, str] = {}
         with inbox().store.dropping_if_damaged(CONTROLS):
-            stored = json.loads(CONTROLS.read_text())
+            stored = json.loads(read_patiently(CONTROLS))
             self.blocked = set(stored["blocked"])
             noted = dict(stored["taken_over"])
             self.taken_over = {key: true_guest(key, it) for key, it in noted.items()}
@@ -159,7 +162,9 @@ async def keep_unanswered(message: Any) -> None:
         note_guest(session, message)
         await append(session, "user", message.content, marks | {"media": list(message.media)})
     if why_silent(message) == "taken_over" and sender_of(message) not in controls().blocked:
-        fleet_desk.begin_wait(message.session_key, sender_of(message))
+        answers = [time_of(it) for it in session.messages if it.get(BY_OWNER)]
+        answered_at = max(answers, default=0)
+        fleet_desk.begin_wait(message.session_key, sender_of(message), answered_at=answered_at)
     inbox().end([message.metadata[KEY]], why_silent(message))
     spawn(stop_typing(message))
 
@@ -188,7 +193,8 @@ async def end_turns(keys: set[str]) -> None:
 
 
 async def sessions_of(guest: str) -> set[str]:
-    asking = {it.session for it in inbox().questions.values() if sender_of(it.message) == guest}
+    ids = all_ids(guest)
+    asking = {it.session for it in inbox().questions.values() if sender_of(it.message) in ids}
     return asking | {it.key for it in await look(Sessions.of_guest, guest)}
 
 
@@ -278,6 +284,7 @@ async def answer(request: Json) -> None:
     if key not in inbox().store.known:
         make = find("nanobot.bus.events:OutboundMessage")
         route = found.route | {"force_send": True, BY_OWNER: key, "template": request.get("template")}
+        route[BY_PERSON] = request["op"] == "answer"
         message = make(found.channel, found.chat, request["text"], metadata=route)
         services[found.channel].resume(channel, message)
         inbox().outbox.set_unsent([*inbox().outbox.unsent, key])
@@ -304,7 +311,8 @@ async def block(request: Json) -> None:
 
 
 async def unblock(request: Json) -> None:
-    await controls().change(controls().blocked - {request["guest"]}, controls().taken_over)
+    blocked = controls().blocked.difference(all_ids(request["guest"]))
+    await controls().change(blocked, controls().taken_over)
 
 
 def is_channel(name: str) -> bool:
@@ -321,7 +329,7 @@ async def erase(request: Json) -> Json:
     count = len(keys)
     everybody: list[Session] = await look(Sessions.of_guest, "")
     expired = await fleet_erasure.sessions_with_jobs(agent) - {it.key for it in everybody}
-    keys |= {key for key in expired if true_guest(key) == guest}
+    keys |= {key for key in expired if true_guest(key) in all_ids(guest)}
     await end_turns(keys)
     # The end of a turn can store a new session.
     everybody = await look(Sessions.of_guest, "")
@@ -329,10 +337,12 @@ async def erase(request: Json) -> Json:
     shared = own & {(it.channel, it.chat) for it in everybody if it.key not in keys}
     inbox().outbox.drop(own - shared)
     fleet_erasure.remove_jobs(agent, keys)
-    fleet_erasure.end_wait(guest)
-    find("nanobot.pairing.store:revoke")(*split_guest(guest))
+    for each in all_ids(guest):
+        fleet_erasure.end_wait(each)
+        find("nanobot.pairing.store:revoke")(*split_guest(each))
     await controls().end_takeovers(*keys)
     await fleet_erasure.delete(agent, keys)
+    fleet_erasure.forget_ids({guest})
     await fleet_erasure.scrub(agent)
     return {"erased": count, "remains": fleet_erasure.remains(bool(shared))}
 
@@ -341,8 +351,9 @@ async def forget_batch() -> bool:
     """Deletes some expired sessions, and returns whether there were any."""
     agent = inbox().agent
     async with controls().lock:
-        end_ms = (time.time() - BOT.forget_after_s) * 1000
-        expired = {it.key for it in await look(Sessions.of_guest, "") if it.updated_ms < end_ms}
+        now = time.time()
+        found: list[Session] = await look(Sessions.of_guest, "")
+        expired = {it.key for it in found if now - it.updated_ms / 1000 > BOT.kept_s(it.channel)}
         busy = {it.session for it in inbox().questions.values()} | set(agent._active_tasks)
         if keys := sorted(expired - busy)[:RETENTION_BATCH]:
             await controls().end_takeovers(*keys)
@@ -359,7 +370,7 @@ async def keep_forgetting() -> None:
                 pass
         except Exception as error:  # noqa: BLE001
             warn(f"expired conversations stay until the next attempt: {type(error).__name__}")
-        await asyncio.sleep(min(RETENTION_PAUSE_S, BOT.forget_after_s))
+        await asyncio.sleep(min(RETENTION_PAUSE_S, BOT.kept_s("web")))
 
 
 ORDERS: dict[str, Function] = {
@@ -371,7 +382,7 @@ async def carry_out(request: Json) -> Json:
     if not fleet_inbox.opened or request["op"] not in ORDERS:
         return Refusal("unsupported", "its tuning lacks the part `inbox`, or is too old").reply
     if "guest" in request:
-        request["guest"] = guest_id(*split_guest(request["guest"]))
+        request["guest"] = all_ids(request["guest"])[0]
     try:
         async with asyncio.timeout(ORDER_TIMEOUT_S), controls().lock:
             reply: Json = await ORDERS[request["op"]](request) or {}

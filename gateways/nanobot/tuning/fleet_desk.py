@@ -16,7 +16,9 @@ from fleet_sessions import (
     WAITS,
     Json,
     asides_path,
+    contact_path,
     read_asides,
+    read_contact,
     read_waits,
     web_chat_path,
 )
@@ -51,22 +53,52 @@ def save_waits() -> None:
     spawn(announce())
 
 
-def begin_wait(key: str, guest: str, reason: str = "") -> None:
-    """A guest who asks again and again must not flood the owner."""
+def begin_wait(key: str, guest: str, reason: str = "", answered_at: float = 0) -> None:
+    """`answered_at` is the time of the owner's last answer. She may still have the chat open."""
     known_ms = waits().get(key, {}).get("since_ms", 0)
+    # A guest who asks again and again must not flood the owner.
     if not CALLS_PERSON or now_ms() < known_ms + DESK["renewed_after_s"] * 1000:
         return
-    text = DESK["to_owner"].format(guest=guest)
+    is_answering = abs(time.time() - answered_at) < DESK["answering_s"]
+    delay_ms = DESK["answering_s"] * 1000 if is_answering else 0
+    asked = [it.message.metadata for it in inbox().questions.values() if it.session == key]
+    name = str(asked[-1].get("first_name") or "") if asked else ""
+    waits().pop(key, None)
+    waits()[key] = {
+        "since_ms": now_ms(),
+        "reason": reason[: DESK["reason_characters_max"]],
+        # Stays until the outbox has the call.
+        "call": {"guest": guest, "name": name, "delay_ms": delay_ms},
+    }
+    if len(waits()) > DESK["waits_max"]:
+        del waits()[next(iter(waits()))]
+    save_waits()
+    make_due_calls(key)
+
+
+async def call_owner(key: str, wait: Json, call: Json) -> None:
+    guest = call["guest"]
+    name = read_contact(key).get("name") or call["name"]
+    # A node of release 0.6.0 knows neither label nor link.
+    about = await ask_node("fleet/guest", conversation=key, guest=guest, name=name) or {}
+    if waits().get(key) is not wait or not wait.pop("call", None):
+        return
+    words = DESK["to_owner"].format(guest=about.get("label") or guest)
+    text = f"{words}\n{about.get('link') or key}"
     for channel, ending in CHAT_ENDINGS.items():
         for owner in BOT.me.get(channel, []):
             send(channel, person_of(channel, owner) + ending, text, {})
     # The leader tells only of a wait that is later than all before.
-    since_ms = max([now_ms(), *(it["since_ms"] + 1 for it in waits().values())])
-    waits().pop(key, None)
-    waits()[key] = {"since_ms": since_ms, "reason": reason[: DESK["reason_characters_max"]]}
-    if len(waits()) > DESK["waits_max"]:
-        del waits()[next(iter(waits()))]
+    wait["since_ms"] = max(now_ms(), *(it["since_ms"] + 1 for it in waits().values()))
     save_waits()
+
+
+def make_due_calls(*keys: str) -> None:
+    for key in keys:
+        wait = waits()[key]
+        # A clock that has gone back must not delay a call for long.
+        if (call := wait.get("call")) and abs(now_ms() - wait["since_ms"]) >= call["delay_ms"]:
+            spawn(call_owner(key, wait, call))
 
 
 def end_waits(*keys: str) -> None:
@@ -75,8 +107,11 @@ def end_waits(*keys: str) -> None:
 
 
 def report(channel: str) -> Json:
-    times = [it["since_ms"] for key, it in waits().items() if key.startswith(f"{channel}:")]
-    return {"waiting_guests": len(times), "wait_ms": max(times, default=0)}
+    """The node's probes are also the timer of delayed calls, which so outlast a restart."""
+    own = {key: it for key, it in waits().items() if key.startswith(f"{channel}:")}
+    make_due_calls(*own)
+    called = [it["since_ms"] for it in own.values() if "call" not in it]
+    return {"waiting_guests": len(own), "wait_ms": max(called, default=0)}
 
 
 async def add_asides(key: str, *new: Json) -> None:
@@ -100,4 +135,5 @@ async def forget(keys: set[str]) -> None:
     for key in keys:
         inbox().store.remove(asides_path(key))
         inbox().store.remove(web_chat_path(key))
+        inbox().store.remove(contact_path(key))
     await inbox().store.written()

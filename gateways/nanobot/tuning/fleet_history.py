@@ -16,7 +16,9 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
+import fleet_people
 from fleet_bot import BOT, VARIABLE
+from fleet_marks import REFUSED, Mark, positions_of
 from fleet_rules import RULES
 from fleet_sessions import (
     ACCOUNTS,
@@ -32,6 +34,7 @@ from fleet_sessions import (
     author_of,
     milliseconds,
     read_asides,
+    read_contact,
     read_waits,
     stores,
     text_of,
@@ -82,6 +85,13 @@ def undelivered() -> dict[object, str]:
     return {}
 
 
+@functools.cache
+def refused() -> list[Mark]:
+    with suppress(FileNotFoundError, ValueError, TypeError):
+        return [Mark(*it) for it in json.loads(REFUSED.read_text())]
+    return []
+
+
 def files_of(record: Json) -> list[Json]:
     paths = map(Path, [*(record.get("media") or []), *NAMED_FILE.findall(text_of(record))])
     ids = {f"{it.parent.name}/{it.name}": 0 for it in paths if it.parent.parent.name == MEDIA.name}
@@ -120,10 +130,12 @@ class Reader:
         latest = self.sessions.records(session.key, LAST_POSITION, backwards=True)
         texts = (as_seen(it)["text"] for _, it in latest if author_of(it))
         wait = self.waits.get(session.key, {})
+        contact = read_contact(session.key)
         return {
             "id": session.key,
             "guest": session.guest,
-            "guest_name": session.name,
+            "guest_name": contact.get("name") or session.name,
+            "guest_address": contact.get("address", ""),
             "channel": session.guest.partition(":")[0],
             "updated_ms": session.updated_ms,
             "message_count": self.sessions.message_count(session.key),
@@ -162,11 +174,23 @@ class Reader:
         placed.setdefault(previous, []).extend(pending)
         return placed
 
+    def refused_positions(self, key: str) -> set[int]:
+        if not refused():
+            return set()
+        chat = self.sessions.get(key).chat
+        texts = {
+            position: Mark.of(chat, as_seen(it)["text"], milliseconds(it.get("timestamp")) / 1000)
+            for position, it in self.sessions.records(key, 0)
+            if author_of(it) == "bot"
+        }
+        return positions_of(refused(), texts)
+
     def messages(
         self, key: str, start: int, backwards: bool = False
     ) -> Iterator[tuple[int, list[Json]]]:
         """Yields each message with its asides, because no cursor can point between them."""
         asides = self.asides(key)
+        failed = self.refused_positions(key)
         for position, record in self.sessions.records(key, start, backwards):
             group = asides.get(position, [])
             if author := author_of(record):
@@ -178,6 +202,8 @@ class Reader:
                 }
                 if author == "owner":
                     message["undelivered"] = undelivered().get(record[BY_OWNER], "")
+                elif position in failed:
+                    message["undelivered"] = "failed"
                 group.insert(0, message)
             if group:
                 yield position, group
@@ -306,6 +332,8 @@ def answer(request: Json) -> Json:
     }
     if request["op"] not in reads:
         return ask_gateway(request)
+    with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
+        fleet_people.load(fleet_people.PEOPLE.read_text())
     try:
         with closing(Sessions(next(iter(stores()), None))) as sessions:
             return reads[request["op"]](Reader(sessions), request)

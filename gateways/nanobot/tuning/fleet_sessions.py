@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from fleet_bot import BOT, person_of
+from fleet_people import ids_of
 from fleet_rules import RULES
 
 Json = dict[str, Any]
@@ -70,6 +71,12 @@ def split_guest(guest: str) -> tuple[str, str]:
     stated, _, sender = guest.partition(":")
     channel = next((own for own, it in CHANNEL_NAMES.items() if it == stated), stated)
     return channel, person_of(channel, sender)
+
+
+def all_ids(guest: str) -> list[str]:
+    """Returns each id of a guest, first the one under which the bot takes the guest's messages."""
+    channel, person = split_guest(guest)
+    return [guest_id(channel, it) for it in ids_of(channel, person)]
 
 
 def guess_guest(channel: str, place: str) -> Json:
@@ -131,6 +138,17 @@ def web_chat_path(key: str) -> Path:
     return DATA / "inbox/web" / asides_path(key).name
 
 
+def contact_path(key: str) -> Path:
+    return DATA / "inbox/contacts" / asides_path(key).name
+
+
+def read_contact(key: str) -> Json:
+    """Returns the name and the address that a visitor of the web chat has left."""
+    with suppress(FileNotFoundError, ValueError, TypeError):
+        return dict(json.loads(contact_path(key).read_text())) if key.startswith("web:") else {}
+    return {}
+
+
 def asides_path(key: str) -> Path:
     return DATA / "inbox/asides" / f"{hashlib.sha256(key.encode()).hexdigest()[:20]}.json"
 
@@ -174,8 +192,11 @@ class Sessions:
 
     def of_guest(self, guest: str) -> list[Session]:
         """Returns all sessions if `guest` is empty."""
-        wanted = guest_id(*split_guest(guest))
-        return [it for it in self.select() if not guest or it.guest == wanted]
+        wanted = all_ids(guest)
+        return [it for it in self.select() if not guest or it.guest in wanted]
+
+    def has(self, key: str) -> bool:
+        return any(self.select("AND key = ?", key))
 
     def guest_of(self, key: str) -> str:
         """Also knows the guest of an expired session, because jobs outlast their sessions."""

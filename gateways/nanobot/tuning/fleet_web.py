@@ -8,16 +8,18 @@ from contextlib import suppress
 from typing import Any
 
 import fleet_share
+import fleet_visitors
 from fleet_admission import counts, today, why_refused
 from fleet_books import books
-from fleet_controls import controls
+from fleet_bot import BOT
+from fleet_controls import BY_PERSON, controls
 from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_listener import listen, web
 from fleet_outbox import answer_name, is_text
 from fleet_patch import find
 from fleet_service import WEB, Contact, Refused, contacts, services
 from fleet_sessions import Json, web_chat_path
-from fleet_store import fingerprint
+from fleet_store import fingerprint, read_patiently
 
 MESSAGES_MAX: int = 200
 CHAT_BYTES_MAX: int = 500_000
@@ -42,7 +44,7 @@ class WebConfig(Base):  # type: ignore[misc]
 def read_chat(visitor: str) -> list[Json]:
     path = web_chat_path(f"{WEB}:{visitor}")
     with inbox().store.dropping_if_damaged(path):
-        return list(json.loads(path.read_text()))
+        return list(json.loads(read_patiently(path)))
     return []
 
 
@@ -64,6 +66,7 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
         self.count: int = 0
         self.visitors: deque[str] = deque(maxlen=CHANGES_MAX)
         self.changed: asyncio.Event = asyncio.Event()
+        self.active: set[tuple[str, str]] = set()
         self._running: bool = True
 
     async def start(self) -> None:
@@ -89,15 +92,31 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
                 del chat[0]
             inbox().store.write(web_chat_path(f"{WEB}:{visitor}"), chat)
         await inbox().store.written()
+        self.note_change(visitor)
+
+    def note_change(self, visitor: str) -> None:
         self.count += 1
         self.visitors.append(visitor)
         self.changed.set()
         self.changed.clear()
 
+    def note_activities(self) -> None:
+        """Runs at each read and each request for news, so that no change needs a hook."""
+        active = fleet_visitors.activities()
+        for visitor in {it[0] for it in active ^ self.active}:
+            self.note_change(visitor)
+        self.active = active
+
     async def send(self, message: Any) -> None:
         if is_text(message) and (text := message.content[:TEXT_CHARACTERS_MAX]):
             name = answer_name.get() or uuid.uuid4().hex
-            await self.append(message.chat_id, {"id": name, "text": text, "own": False})
+            entry = {"id": name, "text": text, "own": False}
+            if message.metadata.get(BY_PERSON):
+                entry["is_by_person"] = True
+            # The page of a node of release 0.6.0 shows the notice only as a message.
+            elif text == BOT.notice:
+                entry["is_notice"] = True
+            await self.append(message.chat_id, entry)
 
     def why_closed(self, visitor: str) -> str:
         needs_model = f"{WEB}:{visitor}" not in controls().taken_over
@@ -126,12 +145,20 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
 
     async def read(self, request: Json) -> Json:
         chat = read_chat(request["visitor"])
-        version = fingerprint([it["id"] for it in chat])
+        self.note_activities()
+        state = fleet_visitors.state_of(request["visitor"], chat, self.active)
+        version = fingerprint([it["id"] for it in chat], state)
         if chat and version == request["version"]:
             return {"unchanged_at": self.position()}
-        return {"version": version, "messages": chat}
+        return {"version": version, "messages": chat, "state": state}
+
+    async def contact(self, request: Json) -> Json:
+        if is_stored := await fleet_visitors.keep_contact(request["visitor"], request["contact"]):
+            self.note_change(request["visitor"])
+        return {"is_stored": is_stored}
 
     async def news(self, request: Json) -> Json:
+        self.note_activities()
         if request["position"] == self.position():
             with suppress(TimeoutError):
                 async with asyncio.timeout(NEWS_WAIT_S):
@@ -139,12 +166,14 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
         return {"run": self.run, "count": self.count, "visitors": list(self.visitors)}
 
     async def about(self, _request: Json) -> Json:
-        return {"origins": self.config.origins}
+        look = {key: BOT.web.get(key, "") for key in ("title", "color", "greeting")}
+        return {"origins": self.config.origins, "look": look | {"notice": BOT.notice}}
 
     async def serve(self, request: Any) -> Any:
         # Nodes remove this header from webhooks, whose senders could name any visitor.
         if "x-forwarded-by" not in request.headers:
             return web.Response(status=404)
         body = await request.json()
-        operations = {it.__name__: it for it in (self.write, self.read, self.news, self.about)}
+        methods = (self.write, self.read, self.contact, self.news, self.about)
+        operations = {it.__name__: it for it in methods}
         return web.json_response(await operations[body["op"]](body), status=STATUS_WITHOUT_COPY)

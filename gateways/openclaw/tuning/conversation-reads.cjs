@@ -9,6 +9,7 @@ const { Refusal } = require("./refusal.cjs");
 const { desk: DESK } = require("./rules.json");
 const { blocks, isBlocked, takeovers, waits } = require("./silence.cjs");
 const { Activity, cut, shownText, toMessages } = require("./transcript.cjs");
+const { markRefused } = require("./unsent.cjs");
 
 /**
  * @typedef {import("./session-store.cjs").Session} Session
@@ -59,7 +60,7 @@ const urgentFirst = (a, b) => b.rank - a.rank || byKey(a, b);
 
 /** @type {(store: Store, session: Session) => import("./transcript.cjs").Message[]} */
 const chatOf = (store, session) =>
-  asides.mergeInto(session.key, toMessages(store.allEntries(session)));
+  markRefused(session.key, asides.mergeInto(session.key, toMessages(store.allEntries(session))));
 
 /** @type {(sessions: Session[], guest?: string) => Session[]} */
 const conversationsOf = (sessions, guest) => sessions.filter((it) =>

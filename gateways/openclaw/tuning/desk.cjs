@@ -10,27 +10,65 @@ const { outbox } = require("./delivery.cjs");
 const { askNode } = require("./node-tools.cjs");
 const { Records, nextTimeMs } = require("./records.cjs");
 const { desk: DESK } = require("./rules.json");
-const { waits } = require("./silence.cjs");
+const { SessionStore } = require("./session-store.cjs");
+const { takeovers, waits } = require("./silence.cjs");
 const { cut } = require("./transcript.cjs");
+
+/** @typedef {import("./silence.cjs").Wait} Wait */
 
 // On these channels, the id of a person also names the chat with that person.
 const OWNER_CHANNELS = ["telegram", "whatsapp"];
+// The search for a guest's name ends after this many entries of the transcript.
+const NAME_DEPTH = 20;
 
 /** @type {(chat: any, text: string) => void} */
 const send = (chat, text) =>
   outbox().post(randomUUID(), { accountId: "default", ...chat, payloads: [{ text }] });
+
+/** @type {(key: string) => string} */
+const nameIn = (key) => SessionStore.read((store) => {
+  const latest = store.entries(store.session(key), "DESC").take(NAME_DEPTH);
+  return latest.find((it) => it.message.role === "user")?.message.__openclaw?.senderName ?? "";
+});
+
+/** @type {(wait: Wait) => Promise<void>} */
+async function callOwner(wait) {
+  const { id: key, guest, reason } = wait;
+  const name = await Promise.resolve(key).then(nameIn).catch(() => "");
+  // A node of release 0.6.0 knows neither label nor link.
+  const about = await askNode("fleet/guest", { conversation: key, guest, name });
+  if (waits().all.get(key) !== wait) return;
+  const words = DESK.to_owner.replace("{guest}", () => about?.label ?? guest);
+  const text = `${words}\n${about?.link ?? key}`;
+  for (const channel of OWNER_CHANNELS) BOT.me[channel]?.forEach((to) => send({ channel, to }, text));
+  waits().put({ id: key, atMs: nextTimeMs(), guest, reason });
+  void askNode("fleet/news");
+}
+
+/** @type {(wait: Wait) => void} A clock that has gone back delays no call for long. */
+function callIfDue(wait) {
+  if (wait.delayMs === undefined || Math.abs(Date.now() - wait.atMs) < wait.delayMs) return;
+  callOwner(wait)
+    .catch((error) => console.error(`the next probe repeats the owner's call: ${error.message}`));
+}
 
 /** @type {(key: string, guest: string, reason?: string) => void} */
 function beginWait(key, guest, reason = "") {
   // A guest who asks again and again must not flood the owner.
   const renewalMs = waits().all.get(key)?.atMs + DESK.renewed_after_s * 1000;
   if (!CALLS_PERSON || Date.now() < renewalMs) return;
-  const text = DESK.to_owner.replace("{guest}", () => guest);
-  for (const channel of OWNER_CHANNELS) BOT.me[channel]?.forEach((to) => send({ channel, to }, text));
+  // An owner who has just answered may still have the chat open.
+  const answeringMs = DESK.answering_s * 1000;
+  const isAnswering = Math.abs(Date.now() - takeovers().all.get(key)?.answeredMs) < answeringMs;
+  const wait = {
+    id: key, atMs: nextTimeMs(), guest, reason: cut(reason, DESK.reason_characters_max),
+    delayMs: isAnswering ? answeringMs : 0,
+  };
   waits().all.delete(key);
-  waits().put({ id: key, atMs: nextTimeMs(), guest, reason: cut(reason, DESK.reason_characters_max) });
+  waits().put(wait);
   waits().trim(0, DESK.waits_max);
   void askNode("fleet/news");
+  callIfDue(wait);
 }
 
 /** @type {(key: string) => void} Also covers a wait from a time with `call_person`. */
@@ -39,10 +77,12 @@ function endWait(key) {
   Records.of("waits").erase(({ id }) => id === key);
 }
 
-/** @type {(channel: string) => object} */
+/** @type {(channel: string) => object} The probes are also the timer of delayed calls. */
 function reportWaits(channel) {
   const own = [...waits().all.values()].filter((it) => it.guest.startsWith(`${channel}:`));
-  return { waiting_guests: own.length, wait_ms: Math.max(0, ...own.map((it) => it.atMs)) };
+  own.forEach(callIfDue);
+  const called = own.filter((it) => it.delayMs === undefined);
+  return { waiting_guests: own.length, wait_ms: Math.max(0, ...called.map((it) => it.atMs)) };
 }
 
 /** @type {(key: string, chat: object) => void} */

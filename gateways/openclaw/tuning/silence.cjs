@@ -15,6 +15,14 @@ const { Records } = require("./records.cjs");
  * @property {number} atMs
  * @property {string} guest in the spelling for comparisons
  * @property {string[]} answered ids of the last requests whose texts have reached the outbox
+ * @property {number} [answeredMs] time of the owner's last answer
+ *
+ * @typedef {object} Wait
+ * @property {string} id the key of the session
+ * @property {number} atMs
+ * @property {string} guest
+ * @property {string} reason
+ * @property {number} [delayMs] of the owner's call; absent once the outbox has the call
  */
 
 // An agent that is no longer a bot could not end its blocks and takeovers.
@@ -24,7 +32,7 @@ const NONE = { all: new Map() };
 const blocks = () => (BOT ? Records.of("blocks") : NONE);
 /** @type {() => Records<Takeover>} */
 const takeovers = () => (BOT ? Records.of("takeovers") : NONE);
-/** @type {() => Records<{ id: string, atMs: number, guest: string, reason: string }>} */
+/** @type {() => Records<Wait>} */
 const waits = () => (CALLS_PERSON ? Records.of("waits") : NONE);
 
 /** @type {Set<string>} Guests who count as blocked until their erasure ends. */

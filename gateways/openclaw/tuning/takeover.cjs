@@ -78,6 +78,31 @@ async function takeOver({ conversation: key }) {
 /** @type {() => Records<{ id: string, atMs: number }>} The requests whose texts have left. */
 const said = () => Records.of("said");
 
+/** @type {(key: string, id: string, text: string) => Promise<void>} */
+const appendAsOwner = (key, id, text) => append(key, {
+  ...OWNER, role: "assistant", content: [{ type: "text", text }], api: "openai-completions",
+  usage: { ...NO_TOKENS, totalTokens: 0, cost: { ...NO_TOKENS, total: 0 } },
+  stopReason: "stop", timestamp: Date.now(), idempotencyKey: OWNER_KEY + id,
+});
+
+/**
+ * Takes an answer that the owner has sent from the bot's phone. That phone may be a private one, so
+ * only a chat with a conversation counts.
+ * @type {(guest: string, name: string, text: string) => Promise<void>}
+ */
+async function takeEcho(guest, name, text) {
+  const id = hash("sha1", `${guest} ${name}`);
+  const key = SessionStore.read((store) => store.sessions())
+    .find((it) => it.key.includes(":direct:") && comparable(it.guest) === comparable(guest))?.key;
+  if (!key || said().all.has(id)) return;
+  await takeOver({ conversation: key });
+  await appendAsOwner(key, id, text);
+  endWait(key);
+  takeovers().put({ ...takeovers().all.get(key), answeredMs: Date.now() });
+  said().put({ id, atMs: Date.now() });
+  said().trim(0, SAID_MAX);
+}
+
 /** @type {(request: Record<string, string>) => Promise<void>} */
 async function answer({ op, conversation: key, text, request_id: requestId }) {
   const { guest } = SessionStore.read((store) => store.session(key));
@@ -94,16 +119,13 @@ async function answer({ op, conversation: key, text, request_id: requestId }) {
   }
   const { target: { agentId }, chat } = await locate(key);
   noteUnsent(id);
-  await append(key, {
-    ...OWNER, role: "assistant", content: [{ type: "text", text }], api: "openai-completions",
-    usage: { ...NO_TOKENS, totalTokens: 0, cost: { ...NO_TOKENS, total: 0 } },
-    stopReason: "stop", timestamp: Date.now(), idempotencyKey: OWNER_KEY + id,
-  });
+  await appendAsOwner(key, id, text);
   const payloads = [{ text }];
   outbox().post(id, { accountId: "default", ...chat, payloads, session: { agentId, key } });
   if (op === "answer") endWait(key);
+  if (takeover) takeovers().put({ ...takeover, answeredMs: Date.now() });
   said().put({ id, atMs: Date.now() });
   said().trim(0, SAID_MAX);
 }
 
-module.exports = { answer, endTurns, locate, storeArrivals, takeOver };
+module.exports = { answer, endTurns, locate, storeArrivals, takeEcho, takeOver };

@@ -61,7 +61,8 @@ pub(crate) fn of_damaged_disks(state: &State, copies: &Copies) -> Vec<Problem> {
     let of_node = |Node { id, name, .. }: &Node| {
         let damage = copies.room_of(*id).map(|it| it.damage).filter(|it| !it.is_empty())?;
         let action = "the cluster repairs the files from their sound side; check that disk with \
-                      `smartctl -a` and `journalctl -k`; a restart of the daemon ends this problem";
+                      `smartctl -a` and `journalctl -k`; then delete the file `disk-damage` in \
+                      that node's data directory";
         Some(about_node(
             *id,
             problem("NODE_DISK_DAMAGE", format!("node {id} ({name}) {damage}"), action),

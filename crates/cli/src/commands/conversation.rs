@@ -121,10 +121,12 @@ fn row(chat: &v1::Conversation, is_wide: bool) -> Vec<String> {
         (false, false) => "-",
     };
     let width = if is_wide { 200 } else { 40 };
+    let label =
+        fleet_proto::guests::visitor_label(&chat.guest).filter(|_| chat.guest_name.is_empty());
     vec![
         chat.id.clone(),
         chat.guest.clone(),
-        format!("{:.width$}", chat.guest_name),
+        format!("{:.width$}", label.as_ref().unwrap_or(&chat.guest_name)),
         chat.message_count.to_string(),
         age(chat.update_time.as_ref()),
         state.into(),
@@ -140,6 +142,9 @@ pub fn quoted(text: &str) -> String {
 fn transcript(chat: Option<&v1::Conversation>, messages: &[v1::ConversationMessage]) -> String {
     let chat = chat.cloned().unwrap_or_default();
     let mut text = format!("conversation {} with {} {:?}", chat.id, chat.guest, chat.guest_name);
+    if !chat.guest_address.is_empty() {
+        text += &format!("\nhas left the address {:?}", chat.guest_address);
+    }
     if chat.wait_time.is_some() {
         text += &format!("\nwaits for a person{}", quoted(&chat.wait_reason));
     }

@@ -168,9 +168,11 @@ impl NodeContext {
             );
             return Err(Refusal::new(Fault::Node, why));
         }
-        let support = settings.table.support.iter().flat_map(|it| node.fill(it));
-        if settings.needs_support()
-            && !support.into_iter().any(|it| std::path::Path::new(&it).exists())
+        let lacks = |file: &Option<String>| {
+            !file.iter().flat_map(|it| node.fill(it)).any(|it| std::path::Path::new(&it).exists())
+        };
+        if (settings.needs_support() && lacks(&settings.table.support))
+            || (settings::web_chat(settings.bot).is_some() && lacks(&settings.table.web_chat))
         {
             let why = format!(
                 "{runtime} {} on node {} would ignore some keys of `bot`: install \

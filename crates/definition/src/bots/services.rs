@@ -14,6 +14,7 @@ fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
         (_, "token" | "app_token" | "password" | "app_secret" | "verify_token" | "origins") => {
             (true, "")
         }
+        (_, "title" | "color" | "greeting" | "forget_after") => (true, ""),
         ("web", _) => (false, "no id, because visitors are anonymous"),
         ("whatsapp_cloud", "account") => {
             (is_number(value), "the id of the phone number from Meta, not the number")
@@ -52,7 +53,7 @@ pub(super) fn check(service: &str, channel: &BotChannel) -> Result<(), Mistake> 
     if service == "slack" && channel.app_secret.is_empty() && !channel.server.is_empty() {
         return Err(Mistake::new("server", "has an effect only beside app_secret: remove it"));
     }
-    channel.stated().try_for_each(|(key, value)| match judge(service, key, value) {
+    channel.stated().try_for_each(|(key, value)| match judge(service, key, &value) {
         (true, _) => Ok(()),
         (false, form) => Err(Mistake::new(key, format!("{value:?} does not fit: write {form}"))),
     })

@@ -177,7 +177,21 @@ fn for_tuning(bot: &Bot) -> String {
     if bot.node_tools().next().is_some() {
         all["tools"] = bot.node_tools().collect();
     }
+    if let Some(web) = web_chat(bot) {
+        all["web"] = web.into();
+    }
     all.to_string()
+}
+
+/// Returns the stated keys of the web chat that the installations of release 0.6.0 would ignore.
+pub(super) fn web_chat(bot: &Bot) -> Option<Map<String, Value>> {
+    let channel = bot.channels.get("web")?;
+    let texts = channel.look().into_iter().filter(|it| !it.1.is_empty());
+    let mut all = Map::from_iter(texts.map(|(key, text)| (key.into(), text.as_str().into())));
+    if channel.forget_after_s > 0 {
+        all.insert("forget_after_s".into(), channel.forget_after_s.into());
+    }
+    (!all.is_empty()).then_some(all)
 }
 
 impl<'a> BotSettings<'a> {

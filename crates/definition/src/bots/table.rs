@@ -26,6 +26,8 @@ pub struct BotTable {
     pub(super) tuning: Option<String>,
     /// File that an installation has if it carries out tools, knowledge, notices and tests.
     pub(super) support: Option<String>,
+    /// File that an installation has if it carries out the look and the age of web chats.
+    pub(super) web_chat: Option<String>,
     /// Abilities that an owner can open to guests.
     #[serde(default)]
     allow: Vec<String>,
@@ -220,6 +222,10 @@ impl BotTable {
                 "account",
                 "server",
                 "origins",
+                "title",
+                "color",
+                "greeting",
+                "forget_after",
             ],
         )
         .map_err(|why| format!("bot.channels: {why}"))?;

@@ -107,9 +107,13 @@ fn not_public(id: &AgentId, path: &str) -> Status {
 }
 
 impl Host {
-    /// Returns the number of the port on which an agent answers requests from outside for `path`.
-    fn public_port(&self, id: &AgentId, path: &str) -> Result<u32, Status> {
+    /// Returns the number of the port on which an agent answers requests from outside.
+    fn public_port(&self, id: &AgentId, start: &ConnectionStart) -> Result<u32, Status> {
+        let path = &start.public_path;
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
+        if start.needs_web_chat && !assignment.spec.iter().any(|it| it.has_web_chat()) {
+            return Err(not_public(id, path));
+        }
         let definition = self.node().definition(&assignment);
         let texts = assignment.spec.iter().map(|spec| spec.config_json.as_str());
         let mut config = config_merge::combine(texts).unwrap_or_default();
@@ -142,7 +146,7 @@ impl Host {
         // Strangers must not learn whether the agent runs.
         let number = match start.public_path.as_str() {
             "" => start.port_offset,
-            path => self.public_port(id, path)?,
+            _ => self.public_port(id, start)?,
         };
         let wait = if start.public_path.is_empty() { WAKE_WAIT } else { PUBLIC_WAKE_WAIT };
         let target = self.reach_within(id, wait).await?;

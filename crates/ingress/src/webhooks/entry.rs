@@ -150,7 +150,7 @@ impl Entry {
         let chat = Chat::new(move |id| {
             let agents = agents.clone();
             async move {
-                let opened = timeout(OPENING_MAX, agents.open_public(&id, chat::PATH)).await;
+                let opened = timeout(OPENING_MAX, agents.open_web_chat(&id, chat::PATH)).await;
                 opened.map_err(|_| Status::unavailable("a node on the way does not answer"))?
             }
         });

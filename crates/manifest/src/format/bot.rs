@@ -100,6 +100,15 @@ struct ChannelEntry {
     invited: Vec<String>,
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     origins: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    title: String,
+    #[serde(skip_serializing_if = "is_default")]
+    color: String,
+    #[serde(skip_serializing_if = "is_default")]
+    greeting: String,
+    #[serde(deserialize_with = "fleet_text::amount::seconds", serialize_with = "with_unit")]
+    #[serde(rename = "forget_after", skip_serializing_if = "is_default")]
+    forget_after_s: u64,
 }
 
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
@@ -138,6 +147,10 @@ macro_rules! channel_as {
             me: $from.me,
             invited: $from.invited,
             origins: $from.origins,
+            title: $from.title,
+            color: $from.color,
+            greeting: $from.greeting,
+            forget_after_s: $from.forget_after_s,
         }
     };
 }
@@ -163,7 +176,10 @@ pub(super) fn check_empty_keys(document: &Document) -> Result<(), TextError> {
         if let Some(empty) =
             [bot].iter().chain(&own).chain(&of_channels).find(|it| it.value.is_null())
         {
-            let why = format!("{} is empty: write a value, or remove the key", empty.key);
+            // YAML reads an unquoted `#` as the beginning of a comment.
+            let value =
+                if empty.key == "color" { "one in quotes, like \"#14609c\"" } else { "a value" };
+            let why = format!("{} is empty: write {value}, or remove the key", empty.key);
             return Err(document.fault(Fault::new(why).at_line(empty.line)));
         }
     }

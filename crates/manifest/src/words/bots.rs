@@ -16,12 +16,19 @@ pub(crate) fn warn_of_changes(
     stated: &AgentSpec,
 ) {
     let warn = |words: &str| note(format!("warning: agent {agent} is to {words}"));
-    let retention = |spec: &AgentSpec| {
-        spec.bot.as_ref().map(|it| it.forget_after_s).filter(|it| *it > 0).unwrap_or(u64::MAX)
+    let ages = |spec: &AgentSpec| {
+        let bot = spec.bot.as_ref();
+        let [all, web] = [bot.map(|it| it.forget_after_s), bot.map(Bot::web_chat_age_s)]
+            .map(|it| it.filter(|it| *it > 0).unwrap_or(u64::MAX));
+        (all, web.min(all))
     };
-    if retention(stated) < retention(present) {
-        let time = fleet_text::words::duration(retention(stated));
-        warn(&format!("erase all conversations that have been quiet for {time}"));
+    let (all, web) = ages(stated);
+    let quiet = |age| format!("that have been quiet for {}", fleet_text::words::duration(age));
+    if all < ages(present).0 {
+        warn(&format!("erase all conversations {}", quiet(all)));
+    }
+    if web < ages(present).1.min(all) {
+        warn(&format!("erase all web chats {}", quiet(web)));
     }
     let Some(old) = &present.bot else { return };
     let Some(new) = &stated.bot else {

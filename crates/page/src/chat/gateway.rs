@@ -7,7 +7,10 @@ use fleet_types::AgentId;
 use futures::{FutureExt, future::BoxFuture};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{
+    body::Bytes,
+    client::conn::http1::{SendRequest, handshake},
+};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::{
@@ -31,11 +34,11 @@ type Connecting = BoxFuture<'static, Result<SendRequest<String>, Status>>;
 
 pub(super) struct Gateways(Box<dyn Fn(AgentId) -> Connecting + Send + Sync>);
 
-async fn exchange(mut sender: SendRequest<String>, body: &Value) -> Option<Value> {
+/// Returns the body of a whole answer.
+async fn exchange(mut sender: SendRequest<String>, body: &Value) -> Option<Bytes> {
     let request = Request::post(super::PATH).header("host", "localhost").header(MARK, "chat");
     let answer = sender.send_request(request.body(body.to_string()).ok()?).await.ok()?;
-    let bytes = Limited::new(answer.into_body(), REPLY_BYTES_MAX).collect().await.ok()?.to_bytes();
-    serde_json::from_slice(&bytes).ok()
+    Some(Limited::new(answer.into_body(), REPLY_BYTES_MAX).collect().await.ok()?.to_bytes())
 }
 
 impl Gateways {
@@ -64,7 +67,9 @@ impl Gateways {
                 match self.0(bot.clone()).await {
                     Ok(sender) => {
                         if let Ok(Some(reply)) = timeout(limit, exchange(sender, &body)).await {
-                            return Ok(reply);
+                            // Only the browser repeats a request that the bot has answered.
+                            let reply = serde_json::from_slice(&reply);
+                            return reply.map_err(|_| StatusCode::SERVICE_UNAVAILABLE);
                         }
                     }
                     Err(error) if error.code() == Code::Unavailable || reason(&error).is_none() => {

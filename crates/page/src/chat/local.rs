@@ -34,8 +34,9 @@ async fn open(
     name: String,
 ) -> Result<tonic::Response<impl AsyncRead + AsyncWrite + Send + Unpin>, Status> {
     let (writer, written) = duplex(BODY_BYTES_MAX);
-    let start =
-        Part::Start(ConnectionStart { name, public_path: PATH.into(), ..Default::default() });
+    let public_path = PATH.into();
+    let start = ConnectionStart { name, public_path, needs_web_chat: true, ..Default::default() };
+    let start = Part::Start(start);
     let data = ReaderStream::new(written).filter_map(|it| ready(it.ok().map(Part::Data)));
     let requests =
         stream::iter([start]).chain(data).map(|it| OpenConnectionRequest { part: Some(it) });

@@ -10,6 +10,7 @@
 //! # Guarantees
 //! - A message gets its 2xx after the copy of HOME has it, like any webhook.
 //! - A bot supplies no script, markup or header, because the owners' page has the same origin.
+//!   Its look enters the page as JSON, and its texts as text nodes.
 
 mod gateway;
 pub mod local;
@@ -21,7 +22,7 @@ use std::{sync::Arc, time::Duration};
 use fleet_client::callers::Caller;
 use fleet_proto::convert::bots::is_origin;
 use fleet_types::AgentId;
-use http::{HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -36,16 +37,20 @@ use self::{gateway::Gateways, newcomers::Newcomers, news::News};
 use crate::{
     REQUEST_MAX,
     answers::{Answer, answer, json_answer, refusal},
+    files,
     site::read_body,
 };
 
 /// The public path of a bot's channel.
 pub const PATH: &str = "/chat";
 const PREFIX: &str = "/chat/";
+const PAGE: &str = "/visitor.html";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'self'";
 const BODY_BYTES_MAX: usize = 32 << 10;
 const TEXT_CHARS_MAX: usize = 4_000;
+const NAME_CHARS_MAX: usize = 64;
+const ADDRESS_CHARS: std::ops::RangeInclusive<usize> = 3..=200;
 /// Length of a secret and of a message's id, in hexadecimal digits.
 const DIGITS: usize = 32;
 /// Proxies close a request after 60 s.
@@ -62,6 +67,11 @@ enum Wish {
     Write {
         id: String,
         text: String,
+    },
+    /// Leaves a way to reach the visitor.
+    Contact {
+        name: String,
+        address: String,
     },
     /// Waits until the chat has another version.
     Read {
@@ -83,12 +93,38 @@ fn is_random(text: &str) -> bool {
     text.len() == DIGITS && text.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
+fn is_contact(name: &str, address: &str) -> bool {
+    name.chars().count() <= NAME_CHARS_MAX
+        && ADDRESS_CHARS.contains(&address.trim().chars().count())
+        && !name.chars().chain(address.chars()).any(char::is_control)
+}
+
+fn stored(reply: &Value) -> Result<Value, StatusCode> {
+    (reply["is_stored"] == true).then(|| json!({})).ok_or(StatusCode::TOO_MANY_REQUESTS)
+}
+
+/// Returns a script or a style sheet. Each page of a shop loads some, so browsers may keep them.
+fn file(path: &str, headers: &HeaderMap) -> Option<Answer> {
+    let (kind, text) = files::find_for_visitor(path).filter(|_| path != PAGE)?;
+    let tag = format!("\"{}\"", const_hex::encode(&Sha256::digest(&text)[..8]));
+    // A proxy that compresses puts `W/` before the tag.
+    let known = headers.get(header::IF_NONE_MATCH);
+    let mut file = match known.is_some_and(|it| it.as_bytes().ends_with(tag.as_bytes())) {
+        true => answer(StatusCode::NOT_MODIFIED, kind, String::new()),
+        false => answer(StatusCode::OK, kind, text),
+    };
+    file.headers_mut().insert(header::ETAG, tag.parse().expect("plain text"));
+    file.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    Some(file)
+}
+
 fn explain(status: StatusCode) -> Answer {
     refusal(
         status,
         match status {
             StatusCode::BAD_REQUEST => {
-                "The request is not valid. A message has 1 to 4,000 characters."
+                "The request is not valid. A message has 1 to 4,000 characters, a name up to 64, \
+                 and an address 3 to 200."
             }
             StatusCode::NOT_FOUND => "This chat is closed, or does not exist.",
             StatusCode::TOO_MANY_REQUESTS => {
@@ -118,11 +154,10 @@ impl Chat {
         let origins = about["origins"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let policy =
             format!("{POLICY} {}", Vec::from_iter(origins.filter(|it| is_origin(it))).join(" "));
-        let mut page = answer(
-            StatusCode::OK,
-            "text/html; charset=utf-8",
-            include_str!("../../assets/visitor.html").into(),
-        );
+        // Without `<`, no text can end its element.
+        let look = about["look"].to_string().replace('<', "\\u003c");
+        let (kind, html) = files::find_for_visitor(PAGE).expect("the program has the page");
+        let mut page = answer(StatusCode::OK, kind, html.replace("{look}", &look));
         page.headers_mut()
             .insert(header::CONTENT_SECURITY_POLICY, policy.parse().expect("plain text"));
         Ok(page)
@@ -182,11 +217,12 @@ impl Chat {
                         self.newcomers.admit(bot, caller.machine, &visitor).into();
                     reply = self.gateways.ask(bot, request).await?;
                 }
-                if reply["is_stored"] == true {
-                    Ok(json!({}))
-                } else {
-                    Err(StatusCode::TOO_MANY_REQUESTS)
-                }
+                stored(&reply)
+            }
+            Some(Wish::Contact { name, address }) if is_contact(&name, &address) => {
+                let contact = json!({"name": name.trim(), "address": address.trim()});
+                let request = json!({"op": "contact", "visitor": visitor, "contact": contact});
+                stored(&self.gateways.ask(bot, request).await?)
             }
             _ => Err(StatusCode::BAD_REQUEST),
         }
@@ -194,12 +230,10 @@ impl Chat {
 
     /// Answers a request. Its connection counts as silent, so visitors make room for webhooks.
     pub async fn answer(self: &Arc<Self>, request: Request<Incoming>, caller: &Caller) -> Answer {
-        let file = |kind, text: &str| Ok(answer(StatusCode::OK, kind, text.into()));
-        let result = match request.uri().path().strip_prefix(PREFIX).unwrap_or_default() {
-            "visitor.js" => file("text/javascript", include_str!("../../assets/visitor.js")),
-            "widget.js" => file("text/javascript", include_str!("../../assets/widget.js")),
-            "visitor.css" => file("text/css", include_str!("../../assets/visitor.css")),
-            name => match name.trim_end_matches('/').parse() {
+        let path = request.uri().path().strip_prefix(PATH).unwrap_or_default();
+        let result = match file(path, request.headers()) {
+            Some(file) => Ok(file),
+            None => match path.trim_matches('/').parse() {
                 Ok(bot) if request.method() == Method::POST => {
                     self.converse(&bot, request, caller).await.map(|it| json_answer(&it))
                 }
@@ -210,7 +244,7 @@ impl Chat {
         let mut answer = result.unwrap_or_else(explain);
         for (name, value) in [("x-content-type-options", "nosniff"), ("cache-control", "no-store")]
         {
-            answer.headers_mut().insert(name, HeaderValue::from_static(value));
+            answer.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
         }
         answer
     }

@@ -16,6 +16,7 @@ use crate::{error::invalid_field, v1};
 
 const DEFAULT_APOLOGY: &str = "Sorry, I cannot answer right now. Please try again later.";
 const DEFAULT_GUEST_MESSAGES: u32 = 100;
+const TITLE_BYTES_MAX: usize = 100;
 /// From an hour to a hundred years. The minimum catches a number of days without its unit.
 const FORGET_AFTER_S: std::ops::RangeInclusive<u64> = 3_600..=100 * 365 * 86_400;
 
@@ -35,6 +36,11 @@ impl v1::Bot {
             v1::bot::Audience::Invited => "invited",
             v1::bot::Audience::Everyone => "everyone",
         }
+    }
+
+    /// Returns the seconds after which the key of the channel `web` erases a chat; 0 for never.
+    pub fn web_chat_age_s(&self) -> u64 {
+        self.channels.get("web").map_or(0, |it| it.forget_after_s)
     }
 
     /// Returns the stated apology, or else the default.
@@ -65,13 +71,22 @@ impl v1::BotChannel {
     }
 
     /// Returns each stated key with its value. A key with a list appears once for each id.
-    pub fn stated(&self) -> impl Iterator<Item = (&'static str, &String)> {
+    pub fn stated(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let age = (self.forget_after_s > 0).then(|| format!("{}s", self.forget_after_s));
         self.secrets()
             .chain([("account", &self.account), ("server", &self.server)])
             .chain(self.me.iter().map(|id| ("me", id)))
             .chain(self.invited.iter().map(|id| ("invited", id)))
             .chain(self.origins.iter().map(|it| ("origins", it)))
+            .chain(self.look())
             .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| (key, value.clone()))
+            .chain(age.map(|it| ("forget_after", it)))
+    }
+
+    /// Returns the keys that a visitor of the web chat sees, each with its value.
+    pub fn look(&self) -> [(&'static str, &String); 3] {
+        [("title", &self.title), ("color", &self.color), ("greeting", &self.greeting)]
     }
 }
 
@@ -83,6 +98,11 @@ impl v1::AgentSpec {
         let channels = self.bot.iter().flat_map(|bot| bot.channels.values());
         let names = channels.flat_map(v1::BotChannel::secrets).map(|(_, name)| name);
         self.secrets.iter().chain(names.filter(|name| secret_name(name).is_some()))
+    }
+
+    /// Returns whether the agent is a bot with a web chat.
+    pub fn has_web_chat(&self) -> bool {
+        self.bot.as_ref().is_some_and(|it| it.channels.contains_key("web"))
     }
 
     /// Returns the skills of the agent's bot.
@@ -130,6 +150,10 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         app_secret: secret_text(it.app_secret.as_ref()),
         verify_token: secret_text(it.verify_token.as_ref()),
         origins: it.origins.clone(),
+        title: it.title.clone(),
+        color: it.color.clone(),
+        greeting: it.greeting.clone(),
+        forget_after_s: it.forget_after_s,
     };
     v1::Bot {
         persona: bot.persona.clone(),
@@ -229,6 +253,28 @@ fn parse_origins(key: &str, texts: &[String]) -> Result<Vec<String>, Status> {
     parse_words(key, &all, BOT_ENTRIES_MAX)
 }
 
+fn parse_title(key: &str, text: &str) -> Result<String, Status> {
+    if text.trim().contains(['\n', '\r']) {
+        return Err(invalid(key, "has several lines: write one, and the rest as `greeting`"));
+    }
+    Ok(parse_text(key, text.into(), TITLE_BYTES_MAX)?.trim().into())
+}
+
+fn parse_color(key: &str, text: &str) -> Result<String, Status> {
+    let is_color = |it: &str| it.len() == 6 && it.bytes().all(|it| it.is_ascii_hexdigit());
+    if text.is_empty() || text.strip_prefix('#').is_some_and(is_color) {
+        return Ok(text.to_lowercase());
+    }
+    Err(invalid(key, format!("\"{text:.40}\" is no colour: write one like \"#14609c\"")))
+}
+
+fn parse_age(key: &str, seconds: u64) -> Result<u64, Status> {
+    if seconds == 0 || FORGET_AFTER_S.contains(&seconds) {
+        return Ok(seconds);
+    }
+    Err(invalid(key, format!("is {seconds} s: use a time from 1 hour to 100 years, like 30d")))
+}
+
 fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotChannel), Status> {
     parse_word("channels", name)?;
     let key = |last: &str| format!("channels.{name}.{last}");
@@ -240,6 +286,10 @@ fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotCha
         app_secret: parse_secret(&key("app_secret"), &channel.app_secret)?,
         verify_token: parse_secret(&key("verify_token"), &channel.verify_token)?,
         origins: parse_origins(&key("origins"), &channel.origins)?,
+        title: parse_title(&key("title"), &channel.title)?,
+        color: parse_color(&key("color"), &channel.color)?,
+        greeting: parse_text(&key("greeting"), channel.greeting.clone(), APOLOGY_BYTES_MAX)?,
+        forget_after_s: parse_age(&key("forget_after_s"), channel.forget_after_s)?,
         account: parse_word(&key("account"), &channel.account)?,
         server: parse_word(&key("server"), server)?,
         me: parse_words(&key("me"), &channel.me, BOT_ENTRIES_MAX)?,
@@ -263,11 +313,7 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
     };
     let messages = bot.guest_messages_per_day as usize;
     check_count("guest_messages_per_day", messages, GUEST_MESSAGES_MAX as usize, "messages")?;
-    let seconds = bot.forget_after_s;
-    if seconds != 0 && !FORGET_AFTER_S.contains(&seconds) {
-        let why = format!("is {seconds} s: use a time from 1 hour to 100 years, like 30d");
-        return Err(invalid("forget_after_s", why));
-    }
+    let forget_after_s = parse_age("forget_after_s", bot.forget_after_s)?;
     let history_tokens = bot.history_tokens;
     if history_tokens != 0 && !HISTORY_TOKENS.contains(&history_tokens) {
         let why = format!("is {history_tokens}: use 500 to 10,000,000 tokens, like 6000");
@@ -287,7 +333,7 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
         apology: parse_text("apology", bot.apology, APOLOGY_BYTES_MAX)?,
         allow: parse_words("allow", &bot.allow, BOT_ENTRIES_MAX)?,
         guest_messages_per_day: bot.guest_messages_per_day,
-        forget_after_s: bot.forget_after_s,
+        forget_after_s,
         time_zone: parse_word("time_zone", &bot.time_zone)?,
         history_tokens,
         transcription: parse_word("transcription", &bot.transcription)?,

@@ -32,11 +32,16 @@ use super::{Agents, Answering, forwarded, repeatable};
 /// Most bytes in one message between two nodes.
 const PART_BYTES: usize = 64 * 1024;
 
-#[tonic::async_trait]
-impl Backend for Agents {
-    async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status> {
+impl Agents {
+    async fn open_path(
+        &self,
+        id: &AgentId,
+        path: &str,
+        needs_web_chat: bool,
+    ) -> Result<Box<dyn Connection>, Status> {
         let name = resource::agent(id);
-        let start = &ConnectionStart { name, public_path: path.to_owned(), ..Default::default() };
+        let public_path = path.to_owned();
+        let start = &ConnectionStart { name, public_path, needs_web_chat, ..Default::default() };
         let open = |id: AgentId, answering| {
             let opened = async move {
                 let Answering::There(client, _) = answering else {
@@ -49,6 +54,17 @@ impl Backend for Agents {
             opened.boxed()
         };
         self.reach(&start.name, &MetadataMap::new(), open).await
+    }
+}
+
+#[tonic::async_trait]
+impl Backend for Agents {
+    async fn open_public(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status> {
+        self.open_path(id, path, false).await
+    }
+
+    async fn open_web_chat(&self, id: &AgentId, path: &str) -> Result<Box<dyn Connection>, Status> {
+        self.open_path(id, path, true).await
     }
 
     /// A worker connects through a voter, because only a voter can tell whether the worker has an
@@ -107,6 +123,10 @@ impl Backend for Agents {
 
     fn note_test_call(&self, conversation: &str, tool: &str) -> bool {
         bot_tests::note_call(conversation, tool)
+    }
+
+    fn note_test_success(&self, conversation: &str, tool: &str) {
+        bot_tests::note_success(conversation, tool);
     }
 
     fn probe_soon(&self, id: &AgentId) {

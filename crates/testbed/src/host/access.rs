@@ -93,10 +93,11 @@ impl ScriptedHost {
         definition.and_then(|it| it.conversation.as_ref()).is_some_and(|it| it.message.is_some())
     }
 
-    fn public_port(&self, id: &AgentId, path: &str) -> Result<u32, Status> {
+    fn public_port(&self, id: &AgentId, start: &ConnectionStart) -> Result<u32, Status> {
         let order: Arc<Assignment> = self.assigned(id).ok_or_else(|| moved(id))?;
         let listed = order.spec.iter().flat_map(|spec| &spec.public_paths);
-        public_port(path, listed.map(|(path, port)| (path.as_str(), *port)))
+        public_port(&start.public_path, listed.map(|(path, port)| (path.as_str(), *port)))
+            .filter(|_| !start.needs_web_chat || order.spec.iter().any(|it| it.has_web_chat()))
             .ok_or_else(|| refused(Code::NotFound, "PATH_NOT_PUBLIC", id, "has no such path"))
     }
 }
@@ -150,7 +151,7 @@ impl LocalHost for ScriptedHost {
         self.connected().await;
         let offset: u32 = match start.public_path.as_str() {
             "" => start.port_offset,
-            path => self.public_port(id, path)?,
+            _ => self.public_port(id, start)?,
         };
         self.reach(id)?;
         let server: Option<SocketAddr> =
@@ -253,8 +254,9 @@ impl LocalHost for ScriptedHost {
         request: &history::Request,
     ) -> Result<history::Reply, Status> {
         self.reach(id)?;
-        let conversation =
-            serde_json::json!({"id": "c", "guest": "telegram:1", "guest_name": "=A"});
+        let conversation = serde_json::json!({
+            "id": "c", "guest": "telegram:1", "guest_name": "=A", "waits_since_ms": 1_000,
+        });
         let text = serde_json::json!(request).to_string();
         let messages = serde_json::json!([
             {"author": "owner", "at_ms": 1_000, "text": text, "undelivered": "waiting"}

@@ -40,9 +40,8 @@ impl Stage {
     fn is_true_of_node(&self, reason: &str, number: usize, node: &NodeFile) -> Option<bool> {
         let fails_agents = || agents_with("").any(|id| !self.suits(&id, node.node));
         Some(match reason {
-            "NODE_FENCED" | "NODE_UNREACHABLE" | "PORT_BLOCKED" | "VOTER_STALLED" => {
-                self.is_cut(node)
-            }
+            "NODE_FENCED" | "NODE_REFUSED" | "NODE_UNREACHABLE" | "PORT_BLOCKED"
+            | "VOTER_STALLED" => self.is_cut(node),
             "NODE_SICK" => self.is_cut(node) || fails_agents(),
             "NODE_FAILS_AGENTS" => fails_agents(),
             "NODE_FLAPPING" | "NODE_RESTLESS" => self.has_had_outage(),

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 const PERSONA: &str = "Say {home} and ${FLEET_TOKEN} as they are. }{\n";
+const TELEGRAM: &str = "telegram: {token: chat, me: 4711}";
 const MANIFEST: &str = r#"
 fleets:
   f:
@@ -145,6 +146,36 @@ fn a_host_gets_texts_as_typed_and_a_secret_that_is_named_once() {
 }
 
 #[test]
+fn a_web_chat_gets_its_keys_as_typed_and_only_if_they_are_stated() {
+    run(async |bed| {
+        let of_web = |order: &Assignment| {
+            let stated = &order.spec.as_ref().unwrap().environment["GATEWAY_BOT"];
+            serde_json::from_str::<Value>(stated).unwrap().get("web").cloned()
+        };
+        apply(bed, &MANIFEST.replace(TELEGRAM, "web: {}")).await.unwrap();
+        let plain = bed.node(bed.wait_ready("f/a").await).assignment("f/a");
+        assert_eq!(of_web(&plain), None, "an upgrade restarts no bot");
+        let keys = "web: {title: '${HOME}', color: '#AA5500', greeting: '{a}', forget_after: 2d}";
+        let manifest = MANIFEST.replace(TELEGRAM, keys);
+        let notes = plan(bed, &manifest).await.unwrap().notes.join("\n");
+        assert!(notes.contains("erase all web chats that have been quiet for 2d"), "{notes}");
+        apply(bed, &manifest).await.unwrap();
+        let expected = json!({
+            "title": "${HOME}", "color": "#aa5500", "greeting": "{a}", "forget_after_s": 172_800,
+        });
+        assert_eq!(of_web(&*restarted(bed, &plain).await), Some(expected));
+        let mut manifests = ManifestServiceClient::new(bed.admin());
+        let export = manifests.export_manifest(v1::ExportManifestRequest::default()).await;
+        let export = export.unwrap().into_inner().manifest;
+        // The change is still on trial, which is a step of both plans.
+        let kinds =
+            |it: v1::PlanManifestResponse| Vec::from_iter(it.steps.iter().map(|it| it.kind));
+        let of_export = kinds(plan(bed, &export).await.unwrap());
+        assert_eq!(of_export, kinds(plan(bed, &manifest).await.unwrap()), "{export}");
+    });
+}
+
+#[test]
 fn an_export_changes_nothing_and_a_new_persona_can_be_undone() {
     run(async |bed| {
         let first = start(bed).await;
@@ -252,6 +283,12 @@ fn each_mistake_in_a_bot_is_named() {
             ("token: chat", "password: chat", "no such key"),
             ("token: chat", "token: '1:AAH'", "no name of a secret"),
             ("token: chat", "token: provider", "provider is the key of route main"),
+            ("me: 4711", "title: Café", "no such key"),
+            (TELEGRAM, "web: {color: red}", "\"red\" is no colour"),
+            (TELEGRAM, "web:\n              color: #14609c", "one in quotes"),
+            (TELEGRAM, "web: {title: \"a\\nb\"}", "several lines"),
+            (TELEGRAM, &format!("web: {{title: {}}}", "a".repeat(101)), "at most 100"),
+            (TELEGRAM, "web: {forget_after: 30}", "from 1 hour to 100 years"),
             ("4711", "'*'", "is a pattern"),
             ("4711", "'@ada'", "the numeric user id"),
             ("me: 4711", "server: 'https://${FLEET_TOKEN}'", "one plain word"),

@@ -23,7 +23,7 @@ use super::{
     message::Message,
     news::{Editor, News, Patience, start_of},
     outages::Reports,
-    waiting::Heard,
+    waiting::{Heard, Names},
 };
 use crate::Api;
 
@@ -120,6 +120,7 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
     let mut editor = Editor::default();
     let mut reports: Reports = Reports::take_from(&mut notifier);
     let mut heard = Heard::take_from(&mut notifier);
+    let mut names = Names::default();
     let mut endings: Endings = Endings::new(&notifier.told, timers);
     let mut backoff: Backoff = Backoff::default();
     let slowdown = if notifier.fleet.is_some() { FLEET_SLOWDOWN } else { 1 };
@@ -127,7 +128,8 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
     let mut looked = Instant::now();
     loop {
         sleep(POLL).await;
-        if let Some((notes, after)) = api.raft.read(|state| heard.due(api, state, &notifier)) {
+        if let Some((mut notes, after)) = api.raft.read(|state| heard.due(api, state, &notifier)) {
+            names.add_to(api, &mut notes).await;
             let message = Message { notes, ..api.message(Vec::new(), Vec::new()) };
             if backoff.send(api, &notifier, &message).await {
                 heard = after;

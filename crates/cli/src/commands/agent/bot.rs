@@ -39,8 +39,8 @@ pub struct BotOptions {
     /// Chat service, like telegram,token=SECRET,me=4711; may be repeated
     ///
     /// The keys token, app_token, password, app_secret and verify_token name secrets. The others
-    /// are account, server, origins, me and invited. Repeat the last three for several values.
-    /// Other keys keep their values.
+    /// are account, server, title, color, greeting, forget_after, origins, me and invited. Repeat
+    /// the last three for several values. No value has a comma. Other keys keep their values.
     #[arg(long = "channel", value_name = "NAME[,KEY=VALUE]...")]
     channels: Vec<String>,
     /// People whom the bot answers: me, invited or everyone [default: me]
@@ -139,6 +139,15 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
             "verify_token" => &mut channel.verify_token,
             "account" => &mut channel.account,
             "server" => &mut channel.server,
+            "title" => &mut channel.title,
+            "color" => &mut channel.color,
+            "greeting" => &mut channel.greeting,
+            "forget_after" if is_first => {
+                let age = crate::args::seconds(value).ok();
+                channel.forget_after_s = age.context("forget_after is no time: write 30d, or 0")?;
+                continue;
+            }
+            "forget_after" => bail!("{key} is there twice: state it once"),
             "me" | "invited" | "origins" => {
                 let ids = match key.as_str() {
                     "me" => &mut channel.me,
@@ -153,7 +162,7 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
             }
             _ => bail!(
                 "{key} is no key: use token, app_token, password, app_secret, verify_token, \
-                 account, server, origins, me or invited"
+                 account, server, title, color, greeting, forget_after, origins, me or invited"
             ),
         };
         ensure!(is_first, "{key} is there twice: state it once");
@@ -254,7 +263,11 @@ pub fn lines(bot: &Bot) -> String {
         facts.push(("forget_after", output::duration(bot.forget_after_s)));
     }
     for (name, channel) in &bot.channels {
-        let keys = channel.stated().map(|(key, value)| format!("{key}={value}"));
+        let keys = channel.stated().map(|(key, value)| match key {
+            "forget_after" => format!("{key}={}", output::duration(channel.forget_after_s)),
+            "title" | "greeting" => format!("{key}={}", beginning(&value)),
+            _ => format!("{key}={value}"),
+        });
         facts.push(("channel", Vec::from_iter([name.clone()].into_iter().chain(keys)).join(",")));
     }
     facts.retain(|(_, value)| !value.is_empty());
@@ -271,6 +284,8 @@ mod tests {
         write_channel("telegram,token=bot,me=1,invited=2", &mut bot).unwrap();
         write_channel("telegram, invited=3, invited=4, me=", &mut bot).unwrap();
         assert!(lines(&bot).ends_with("channel: telegram,token=bot,invited=3,invited=4"));
+        write_channel("web,title=Cedar Café,forget-after=30d", &mut bot).unwrap();
+        assert!(lines(&bot).ends_with("channel: web,title=Cedar Café,forget_after=30d"));
         for wrong in ["telegram=1:AAb", "telegram,1:AAb", "telegram,key=1:AAb", "a,token=b,token=c"]
         {
             assert!(!write_channel(wrong, &mut bot).unwrap_err().to_string().contains("AAb"));

@@ -20,9 +20,9 @@ pub struct WebChat {
 
 pub async fn run(client: &Client, WebChat { agent, listen }: WebChat) -> Result<()> {
     let (id, name) = parse_agent(&agent)?;
-    let bot = get_agent(client, &name).await?.agent.and_then(|it| it.spec?.bot);
+    let spec = get_agent(client, &name).await?.agent.and_then(|it| it.spec);
     ensure!(
-        bot.is_some_and(|it| it.channels.contains_key("web")),
+        spec.is_some_and(|it| it.has_web_chat()),
         "{id} has no web chat: add `web: {{}}` to the channels of its key `bot`"
     );
     let listener = match listen.as_str() {

@@ -206,10 +206,23 @@ impl Entry {
             _ => self.call_server(bot, &mut call).await,
         };
         let result = result.unwrap_or_else(|why| text_result(&why, true));
+        if is_test && result["isError"] != true {
+            self.backend.note_test_success(&call.stamp.conversation, tool);
+        }
         if call.outcome == "cut" {
             call.outcome = if result["isError"] == true { "failed" } else { "ok" };
         }
         Ok(result)
+    }
+
+    /// Returns the label of a guest and the link to the conversation, for a message to the owner.
+    fn introduce(&self, agent: &AgentId, params: &Value) -> Value {
+        let [conversation, guest, name] =
+            ["conversation", "guest", "name"].map(|key| params[key].as_str().unwrap_or_default());
+        let routes = self.routes.borrow();
+        let host = routes.as_ref().map(|it| &it.page_host).filter(|it| !it.is_empty());
+        let link = host.map(|it| fleet_proto::guests::link(it, agent, conversation));
+        json!({"label": fleet_proto::guests::label(guest, name), "link": link})
     }
 
     pub(super) async fn answer_tools(
@@ -242,6 +255,7 @@ impl Entry {
                 self.backend.probe_soon(agent);
                 Ok(json!({}))
             }
+            "fleet/guest" => Ok(self.introduce(agent, &request["params"])),
             "fleet/check" => {
                 self.try_tools(None, agent).await.map(|()| json!({})).map_err(|why| (-32603, why))
             }

@@ -21,6 +21,8 @@ use super::{
 const TOKEN_SECRET: &str = "telegram";
 /// Budget of a bot for everyone, because the limit for each guest does not limit their number.
 const TOKENS_PER_DAY: &str = "2M";
+/// Each anonymous visitor would otherwise leave a chat for ever.
+const WEB_CHAT_AGE: &str = "30d";
 /// Longest answer of a model whose context is known, in tokens.
 const OUTPUT_TOKENS_MAX: u64 = 8_192;
 /// Groq's free plan counts the limit of an answer against its 8,000 tokens a minute.
@@ -124,7 +126,7 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
         agent["bot"]["channels"]["telegram"] = channel;
     }
     if answers.has_web_chat {
-        agent["bot"]["channels"]["web"] = json!({});
+        agent["bot"]["channels"]["web"] = json!({"forget_after": WEB_CHAT_AGE});
     }
     if has_guests {
         agent["bot"]["audience"] = "everyone".into();
