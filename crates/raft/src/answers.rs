@@ -30,7 +30,9 @@ pub(crate) fn in_time<'a, T>(
         };
         tokio::select! {
             biased;
-            answer = answers.next() => Some((answer?, Some((answers, sent, patience, answered + 1)))),
+            answer = answers.next() => {
+                Some((answer?, Some((answers, sent, patience, answered + 1))))
+            }
             () = overdue => {
                 *patience = PATIENCE_MAX.min(2 * *patience);
                 Some((Err(Status::deadline_exceeded("the follower answers no append")), None))

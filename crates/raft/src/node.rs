@@ -402,8 +402,8 @@ impl Node {
         self.inner.clocks.contradicting_majority(|| self.status().voters)
     }
 
-    /// Makes this voter stand only after the others have elected nobody, or as usual again. It cannot
-    /// abstain altogether, because it may have the only complete log.
+    /// Makes this voter stand only after the others have elected nobody, or as usual again. It
+    /// cannot abstain altogether, because it may have the only complete log.
     pub fn set_reluctant(&self, is_reluctant: bool) {
         self.inner.election_timer.set_reluctant(is_reluctant);
     }
