@@ -1,6 +1,7 @@
 //! An outside checker finds the API of five voters linearizable, under partitions.
 //!
 //! `FLEET_HISTORY_ROUNDS` sets the number of faults. `clients.rs` makes the calls.
+#![expect(clippy::print_stdout, reason = "a failed test shows its faults")]
 
 mod clients;
 mod history;

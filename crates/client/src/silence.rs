@@ -82,9 +82,9 @@ fn explanation(silent: &[KnownNode], known: usize, voters: usize) -> Vec<String>
          out of this machine's reach."
     };
     if silent.is_empty() {
-        let checks: &str = "All known nodes accept connections. Check the disks of the voters, their \
-                            load and the ports between them: run `fleet-cluster doctor` on each. Voters \
-                            that have swapped their addresses need `fleet-cluster set-address`.";
+        let checks: &str = "All known nodes accept connections. Check the disks of the voters, \
+            their load and the ports between them: run `fleet-cluster doctor` on each. Voters that \
+            have swapped their addresses need `fleet-cluster set-address`.";
         return vec![effect.into(), checks.into()];
     }
     let labels: Vec<&str> = silent.iter().map(|node| node.label.as_str()).collect();

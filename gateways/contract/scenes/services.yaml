@@ -1,4 +1,4 @@
-# What the chat services show and demand, and what the bot must not lose on the way.
+# The rules and messages of the chat services, of which the bot must lose nothing.
 all:
   slow: {by: {openclaw: true}}
 

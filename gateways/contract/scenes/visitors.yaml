@@ -1,4 +1,4 @@
-# What the page of the web chat gets beside the texts.
+# The facts that the page of the web chat gets beside the texts.
 all:
   agent: {bot: {tools: [call_person], notice: A machine answers., web: {title: Cedar Café}}}
   needs: [FLEET_MODEL_ENTRY]

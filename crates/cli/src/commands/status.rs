@@ -111,7 +111,7 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
 
 /// Returns each problem with those that it stands for. Many agents of a fleet share an entry,
 /// unless `wide`.
-fn entries<'a>(problems: Vec<&'a Problem>, wide: bool) -> Vec<(&'a Problem, Vec<&'a Problem>)> {
+fn entries(problems: Vec<&Problem>, wide: bool) -> Vec<(&Problem, Vec<&Problem>)> {
     match wide {
         true => problems.into_iter().map(|it| (it, Vec::new())).collect(),
         false => fold(problems, folding_key),

@@ -61,7 +61,7 @@ impl NodeHomes {
         let damage = self.results().damage.clone();
         let stored = || {
             let file: &PathBuf = &self.checks.damage_file;
-            // A time in the future comes from a wrong clock, and must not show the problem for good.
+            // A time in the future is from a wrong clock, and must not keep the problem for good.
             let age = fs::metadata(file).ok()?.modified().ok()?.elapsed();
             let is_recent: bool = age.unwrap_or_else(|ahead| ahead.duration()) < DAMAGE_SHOWN;
             fs::read_to_string(file).ok().filter(|_| is_recent)

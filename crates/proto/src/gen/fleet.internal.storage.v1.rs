@@ -4600,7 +4600,7 @@ impl ::prost::Name for BanCount {
         "/fleet.internal.storage.v1.BanCount".into()
     }
 }
-/// What the leader has learned about an agent and the nodes.
+/// The failures of an agent, and the setbacks of its keepers.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Troubles {
     /// The agent's present failure, or its recent moves because of one.

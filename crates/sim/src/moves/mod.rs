@@ -1,8 +1,8 @@
 //! Simulates the moves of agents through defects, sick nodes, drains, elections and wrong clocks.
 //!
 //! The decisions are real: `apply`, the condition of agents, the diagnosis of nodes, the policies
-//! and the planner of [`fleet_core`]. `hosts.rs` imitates the nodes, `leader.rs` the leader's loops,
-//! and `judge.rs` has the promises. A seed replays its story.
+//! and the planner of [`fleet_core`]. `hosts.rs` imitates the nodes, `leader.rs` the leader's
+//! loops, and `judge.rs` has the promises. A seed replays its story.
 
 mod hosts;
 mod judge;

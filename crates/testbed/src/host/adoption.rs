@@ -35,10 +35,9 @@ impl ScriptedHost {
     /// Takes over the ledger and the living agents of the node's previous daemon, if there was one.
     pub(crate) fn adopting(mut self) -> Self {
         let node: NodeId = self.me.node;
-        let known = |world: &World| {
-            world.states.lock().expect("no holder panics").entry(node).or_default().clone()
-        };
-        self.state = known(&self.world);
+        let world: &World = &self.world;
+        self.state =
+            world.states.lock().expect("no holder panics").entry(node).or_default().clone();
         self.adopt();
         self
     }

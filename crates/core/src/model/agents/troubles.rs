@@ -1,4 +1,4 @@
-//! What the leader has learned about an agent and the nodes, stored for the next leader.
+//! The failures of an agent and the setbacks of its keepers, stored for the next leader.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! Asks for moves of agents that fail on their nodes, whatever the cause, and learns from the results.
+//! Asks for moves of agents that fail on their nodes, and learns from the results.
 //!
 //! # Problem
 //! An agent can fail on one node and serve on another, for more causes than probes can cover. But
