@@ -132,7 +132,8 @@ fn without_a_token_the_first_bot_gets_a_web_chat() {
     terminal.answer("Telegram", "");
     terminal.answer("Web chat", "yes");
     terminal.ends(0, "fleet-cluster agent web-chat my/bot");
-    assert!(machines.read("my.yaml").contains("forget_after: 30d"));
+    let manifest = machines.read("my.yaml").replace(['"', '\''], "");
+    assert!(manifest.contains("forget_after: 30d"), "{manifest}");
     let link = "http://127.0.0.1:7490/chat/my/bot";
     let mut server = machines.run(1, "fleet-cluster agent web-chat my/bot");
     server.expect(link);
