@@ -64,6 +64,8 @@ impl Request {
 pub struct Failures {
     /// The agents that should try other nodes.
     pub requests: Vec<Request>,
+    /// The agents that stay, because enough agents of their kind try other nodes.
+    pub held_back: Vec<AgentId>,
     /// True while a move has failed and its node has no ban yet, so that no further agent follows.
     pub holds_balance: bool,
     /// The agents that the balance must not send back to where they failed.
@@ -91,8 +93,12 @@ pub struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// Returns the facts of a cluster whose nodes and agents are well, without a balance.
     pub fn of_sound_cluster(now: Timestamp, arriving: &'a Arriving) -> Self {
-        static NONE: Failures =
-            Failures { requests: Vec::new(), holds_balance: false, spared: BTreeSet::new() };
+        static NONE: Failures = Failures {
+            requests: Vec::new(),
+            held_back: Vec::new(),
+            holds_balance: false,
+            spared: BTreeSet::new(),
+        };
         let doubtful = &|_: &Agent| Vec::new();
         Self { now, silent: &[], doubtful, sick: &[], failures: &NONE, arriving, balance: None }
     }
@@ -105,6 +111,8 @@ pub enum Wait {
     NoRoom,
     /// As many agents move already as may move at the same time.
     Pace,
+    /// Other agents of its kind have failed at the same time, and try other nodes first.
+    Incident,
 }
 
 /// The moves that may begin once their copies are current, and those that wait.
@@ -223,6 +231,11 @@ pub fn plan(state: &State, facts: &Facts<'_>) -> Plan {
     planning.serve(Cause::SickNode, facts.sick);
     planning.serve(Cause::Failure, &facts.failures.requests);
     drain::ask_for_moves(&mut planning, state, facts.arriving);
+    for agent in facts.failures.held_back.iter().filter_map(|id| state.agent(id)) {
+        if !planning.has_move(agent) && !is_leaving(agent) {
+            planning.add_wait(Cause::Failure, agent, Wait::Incident);
+        }
+    }
     let mut plan: Plan = planning.plan;
     let is_free: bool = plan.moves.is_empty() && !facts.failures.holds_balance;
     if let Some(progress) = facts.balance.filter(|_| is_free) {

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use fleet_proto::v1::{
-    GrantRole, Role, UncordonNodeRequest, agent_condition::Reason,
-    node_service_client::NodeServiceClient,
+    GetClusterStatusRequest, GrantRole, Role, UncordonNodeRequest, agent_condition::Reason,
+    cluster_service_client::ClusterServiceClient, node_service_client::NodeServiceClient,
 };
 use fleet_runtime::Config;
 use fleet_testbed::{Defect, Testbed, agent_request, run_with, within};
@@ -139,5 +139,24 @@ fn a_failing_agent_moves_although_no_leader_lasts_as_long_as_its_wait() {
         }
         assert!(rafts[0].status().term >= 3);
         assert_eq!(has_moved(bed, "f/a").await, Some(()));
+    });
+}
+
+#[test]
+fn programs_that_fail_everywhere_hold_up_no_program_of_another_fleet() {
+    run_with(impatient, async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        bed.create_fleet("other").await;
+        for agent in AGENTS[..4].iter().chain(&["other/a"]) {
+            (1..=2).for_each(|node| bed.set_defect(agent, node, Defect::Channel));
+            bed.create_agent(agent).await;
+        }
+        within(20, "the move", async || has_moved(bed, "other/a").await).await;
+        let mut cluster = ClusterServiceClient::new(bed.admin());
+        let answer = cluster.get_cluster_status(GetClusterStatusRequest::default()).await;
+        let waiting = answer.unwrap().into_inner().status.unwrap().waiting_moves;
+        let outage = waiting.iter().filter(|it| it.message.contains("outage"));
+        assert_eq!(Vec::from_iter(outage.map(|it| it.agent.as_str())), ["fleets/f/agents/d"]);
     });
 }

@@ -59,6 +59,9 @@ impl Moves {
         let describe = |delay: &Delay| match delay {
             Delay::Plan(Wait::NoRoom) => "waits, because no other node can take it".into(),
             Delay::Plan(Wait::Pace) => "waits until earlier moves have ended".into(),
+            Delay::Plan(Wait::Incident) => {
+                "waits while three similar agents try other nodes, in case of an outage".into()
+            }
             Delay::Copy(to) => {
                 let name = state.nodes().get(to).map_or("its next node", |it| it.name.as_str());
                 format!("stays until {name} has a current copy of its HOME")

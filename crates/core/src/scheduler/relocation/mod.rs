@@ -13,7 +13,7 @@
 //! - Only failing agents move, so no owner can move the agents of another.
 //! - The agents of one fleet ban a node only for that fleet.
 //! - Failing messages ban a node only after a reply on another node, or right after a move.
-//! - An outage of a service moves at most three agents of a runtime.
+//! - An outage of a service moves at most three agents of a kind.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
 //! - The log has the beginning of each failure, so that a new leader goes on from there.
 
@@ -23,7 +23,7 @@ mod service;
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, AgentId, NodeId, RuntimeName, Timestamp};
+use fleet_types::{AgentClass, AgentId, NodeId, Timestamp};
 
 use self::record::{News, Record};
 pub use self::service::Service;
@@ -39,7 +39,7 @@ use crate::{
     state::{State, placing::is_restricted},
 };
 
-/// Most agents of one runtime that look for a node because of the same incident.
+/// Most agents of one kind that look for a node because of the same incident.
 const SEARCHES_MAX: usize = 3;
 /// Failures or recoveries that are this close belong to one incident, in milliseconds.
 const INCIDENT_MS: u64 = 600_000;
@@ -83,6 +83,10 @@ pub struct Relocation {
     recovered_ms: BTreeMap<AgentKind, u64>,
     /// The calendar and the steady clock at the previous pass.
     clocks: Option<(Timestamp, u64)>,
+}
+
+fn kind_of(agent: &Agent) -> AgentKind {
+    AgentKind::of(&agent.id.fleet, &agent.spec)
 }
 
 fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
@@ -147,8 +151,7 @@ impl Relocation {
             let mut record: Record = known.unwrap_or_else(|| Record::resume(agent, facts));
             match record.note(agent, facts) {
                 Some(News::RecoveredInPlace) => {
-                    let kind = AgentKind::of(&agent.id.fleet, &agent.spec);
-                    self.recovered_ms.insert(kind, facts.steady_ms);
+                    self.recovered_ms.insert(kind_of(agent), facts.steady_ms);
                 }
                 Some(News::FailedOnlyOn(nodes)) => {
                     blamed.extend(nodes.into_iter().map(|node| (node, &**agent)));
@@ -163,7 +166,7 @@ impl Relocation {
             self.records.insert(agent.uid, record);
         }
         decisions.bans = self.change_bans(state, facts, blamed);
-        decisions.failures.requests = self.requests(state, facts, &troubled);
+        self.ask_for_moves(state, facts, &troubled, &mut decisions.failures);
         for agent in troubled {
             decisions.add(agent, &self.records[&agent.uid], facts);
         }
@@ -183,11 +186,17 @@ impl Relocation {
         }
     }
 
-    fn requests(&mut self, state: &State, facts: &Facts<'_>, troubled: &[&Agent]) -> Vec<Request> {
-        let mut searches: BTreeMap<&RuntimeName, Vec<Timestamp>> = BTreeMap::new();
+    fn ask_for_moves(
+        &mut self,
+        state: &State,
+        facts: &Facts<'_>,
+        troubled: &[&Agent],
+        failures: &mut Failures,
+    ) {
+        let mut searches: BTreeMap<AgentKind, Vec<Timestamp>> = BTreeMap::new();
         for agent in troubled {
             let began: Option<Timestamp> = self.records[&agent.uid].search_began();
-            searches.entry(&agent.spec.runtime).or_default().extend(began);
+            searches.entry(kind_of(agent)).or_default().extend(began);
         }
         let ask = |agent: &&Agent| {
             let record = self.records.get_mut(&agent.uid)?;
@@ -195,18 +204,19 @@ impl Relocation {
                 || is_restricted(state, record.node(), &agent.id.fleet, &agent.spec);
             let began: Timestamp =
                 record.due_since(facts, has_evidence).filter(|_| may_move(state, agent, record))?;
-            let others = searches.get_mut(&agent.spec.runtime)?;
+            let others = searches.get_mut(&kind_of(agent))?;
             let is_new = record.search_began().is_none();
             let of_incident = others.iter().filter(|at| at.0.abs_diff(began.0) < INCIDENT_MS);
+            let request: Request = request(state, agent, record)?;
             if is_new && !has_evidence && of_incident.count() >= SEARCHES_MAX {
+                failures.held_back.push(request.agent);
                 return None;
             }
-            let request: Request = request(state, agent, record)?;
             others.extend(is_new.then_some(began));
             record.begin_search(began);
             Some(request)
         };
-        troubled.iter().filter_map(ask).collect()
+        failures.requests = troubled.iter().filter_map(ask).collect();
     }
 
     fn change_bans(
@@ -217,7 +227,6 @@ impl Relocation {
     ) -> Vec<SetBans> {
         // If other agents have recovered where they were, an outage has ended.
         self.recovered_ms.retain(|_, at_ms| facts.steady_ms - *at_ms < facts.failing_ms);
-        let kind_of = |agent: &Agent| AgentKind::of(&agent.id.fleet, &agent.spec);
         blamed.retain(|(_, agent)| !self.recovered_ms.contains_key(&kind_of(agent)));
         let change = |node: &Node| {
             let failed = blamed.iter().filter(|(id, _)| *id == node.id).map(|(_, agent)| *agent);
