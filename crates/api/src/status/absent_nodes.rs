@@ -96,6 +96,8 @@ pub(crate) fn find(
     let of_node = |node: &Node| {
         let is_displaced: bool = node.id == leader.id && unreached == Some(OTHER_NODE);
         let moved = contact.links.moved.get(&node.id).map(Option::as_ref);
+        // The finding outlasts `set-address` by one round.
+        let moved = moved.filter(|new| new.is_none_or(|it| it.to_string() != node.address.api));
         let moved = moved.or(is_displaced.then_some(None)).map(|new| of_moved(node, new));
         let fenced =
             (node.status == NodeStatus::Fenced).then(|| of_fenced(state, node, contact, leader));

@@ -202,11 +202,21 @@ fn table(status: &ClusterStatus, wide: bool) -> String {
         let _ = writeln!(text, "{line}");
     }
     if status.problems.iter().all(is_hint) {
-        text.push_str("\nnothing is wrong");
+        text.push_str(&all_clear(status));
     }
     text.push_str(&problems(status, wide));
     let hints = hints(status) + backup_hint(status);
     if hints.is_empty() { text } else { format!("{text}\n{hints}") }
+}
+
+/// Returns the verdict on a cluster without problems. Only a long absence is a problem.
+fn all_clear(status: &ClusterStatus) -> String {
+    let is_absent = |state: &str| !["STATE_READY", "STATE_STOPPED"].contains(&state);
+    let absent = status.agents_by_state.iter().filter(|(state, _)| is_absent(state));
+    match absent.map(|(_, count)| count).sum::<u32>() {
+        0 => "\nnothing is wrong".into(),
+        count => format!("\nno problem is known yet, but agents are not ready ({count})"),
+    }
 }
 
 /// Returns a reason in the spelling of the server: `NODE_HELD` for `node-held`.
@@ -328,6 +338,17 @@ mod tests {
         let shown = table(&status, false);
         assert!(!shown.contains("nothing is wrong") && shown.contains("! node 2 (n2)"), "{shown}");
         assert!(shown.contains("\nhint: of a node that is gone"), "{shown}");
+    }
+
+    #[test]
+    fn agents_that_do_not_serve_rule_the_all_clear_out() {
+        let states = [("STATE_READY", 20), ("STATE_STOPPED", 1), ("STATE_UNKNOWN", 10)];
+        let agents_by_state = states.map(|(state, count)| (state.into(), count)).into();
+        let shown = table(&ClusterStatus { agents_by_state, ..lacking(0) }, false);
+        assert!(
+            shown.ends_with("no problem is known yet, but agents are not ready (10)"),
+            "{shown}"
+        );
     }
 
     #[test]

@@ -85,6 +85,8 @@ const REPORT_MAX: Duration = Duration::from_secs(2);
 const REFRESH_MAX: Duration = Duration::from_millis(300);
 /// Age from which on a copy counts as a problem.
 const BEHIND_MS: u64 = 30_000;
+/// Time for which a new leader names no missing copy, because a host has not reported yet.
+const UNHEARD_MAX: Duration = Duration::from_secs(10);
 /// Time after the placement of an agent for which a missing copy is no problem.
 const SETTLED_MS: u64 = 60_000;
 
@@ -468,8 +470,12 @@ impl Copies {
         }
         let now = clock::now();
         let nodes = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
+        let may_report_soon = |node: &fleet_core::Node| {
+            !inner.hosts.contains_key(&node.id)
+                && inner.awaited.get(&node.id).is_none_or(|since| since.elapsed() < UNHEARD_MAX)
+        };
         let mut lagging = Lagging::default();
-        if nodes.count() < 2 {
+        if nodes.clone().count() < 2 || nodes.clone().any(may_report_soon) {
             return lagging;
         }
         for agent in state.agents().values() {
