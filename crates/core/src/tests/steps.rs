@@ -415,11 +415,8 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             let agent = state.agent(&agent(a)?)?;
             let ban =
                 model::Ban { kind: model::AgentKind::of(&agent.id.fleet, &agent.spec), until: NOW };
-            Operation::SetBans(commands::SetBans {
-                node: node(n)?.id,
-                bans: vec![ban],
-                counts: Vec::new(),
-            })
+            let set = commands::SetBans { node: node(n)?.id, bans: vec![ban], counts: Vec::new() };
+            Operation::SetBans(set)
         }
         Step::Claim { agent: n } => {
             let claim = commands::WantedClaim {

@@ -26,7 +26,7 @@ async fn pass_hours(scene: &Scene, hours: u32) {
     create_fleet(scene, &format!("after-{hours}")).await;
 }
 
-/// Returns the names of the voters that differ, as `n1` is told.
+/// Asks `n1` for the status, and returns the names of the voters that differ.
 async fn differing(scene: &Scene) -> Vec<String> {
     scene.leader(1).await;
     sleep(SECOND).await;
