@@ -26,7 +26,7 @@ pub(crate) struct Standing {
 impl Standing {
     /// Returns the budgets as API messages.
     pub(crate) fn show(&self) -> Vec<BudgetUsage> {
-        let today = Day::of(clock::now());
+        let today = Day::of(clock::cluster_now());
         let next_period = |budget: &Budget| match budget.is_monthly {
             true => today.month().next().first_day(),
             false => Day(today.0 + 1),
@@ -58,7 +58,7 @@ impl Api {
         state: &State,
         is_asked: impl Fn(&FleetName) -> bool,
     ) -> Vec<Standing> {
-        let today: Day = Day::of(clock::now());
+        let today: Day = Day::of(clock::cluster_now());
         let mut all: Vec<Standing> = Vec::new();
         for (name, fleet) in state.fleets().iter().filter(|(name, _)| is_asked(name)) {
             let spending = LazyCell::new(|| self.meters.ledger.spending(state, name, today));

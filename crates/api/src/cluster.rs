@@ -152,7 +152,12 @@ impl Api {
             )
             .chain(problems::of_entries(state, &self.meters.problems()))
             .chain(clock_problems::of_missing_backup(state, &links, own, led_ms, now))
-            .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
+            .chain(
+                state
+                    .backups()
+                    .into_iter()
+                    .flat_map(|it| problems::of_target(it, clock::cluster_now())),
+            )
             .collect()
     }
 

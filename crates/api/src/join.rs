@@ -70,7 +70,7 @@ fn ports(address: &NodeAddress) -> [&str; 3] {
 fn check_free_address(state: &State, admit: &AdmitNode) -> Result<(), Rejection> {
     let token = state.tokens().get(&admit.token);
     let is_admitted =
-        token.is_some_and(|token| token.uses_left > 0 && token.expires >= clock::now());
+        token.is_some_and(|token| token.uses_left > 0 && token.expires >= clock::cluster_now());
     let mut nodes = state.nodes().values();
     if !is_admitted || nodes.clone().any(|n| n.name == admit.name || n.storage == admit.storage) {
         return Ok(());
@@ -127,7 +127,7 @@ fn check_token(state: &State, request: &CheckJoinRequest) -> Result<(), Rejectio
     let hash: [u8; 32] = Sha256::digest(secret).into();
     match token.filter(|token| token.secret_sha256.ct_eq(&hash).into()) {
         None => Err(Rejection::TokenUnknown),
-        Some(token) if token.expires < clock::now() => Err(Rejection::TokenExpired),
+        Some(token) if token.expires < clock::cluster_now() => Err(Rejection::TokenExpired),
         Some(token) if token.uses_left == 0 => Err(Rejection::TokenUsedUp),
         Some(_) => Ok(()),
     }
@@ -190,7 +190,7 @@ impl JoinService for Api {
         let addresses = ports::addresses(&ports::address_at(&api));
         let checks = join_all(voters.into_iter().map(|voter| self.check_from(voter, &addresses)));
         let voters = checks.await.into_iter().flatten().collect();
-        let time = Some(convert::timestamp(clock::now()));
+        let time = Some(convert::timestamp(clock::cluster_now()));
         Ok(Response::new(CheckJoinResponse { voters, time }))
     }
 

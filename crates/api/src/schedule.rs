@@ -53,7 +53,7 @@ fn require<'a>(state: &'a State, key: &ScheduleKey) -> Result<&'a Schedule, Stat
 /// Returns the times of a schedule, and its next time.
 fn next_time(terms: &ScheduleTerms) -> Result<(Times, Timestamp), Status> {
     let times = Times::parse(&terms.cron, &terms.zone)?;
-    let next = times.after(clock::now());
+    let next = times.after(clock::cluster_now());
     Ok((times, next.ok_or_else(|| invalid_line(&terms.cron, "that day never comes"))?))
 }
 

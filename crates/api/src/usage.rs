@@ -167,7 +167,7 @@ impl UsageService for Api {
         let billed_as: Option<FleetName> = self.read(billed_as).await?;
         let fleet: Option<FleetName> = billed_as.filter(|it| caller.sees(it)).or(fleet);
         let is_asked = |of: &FleetName| caller.sees(of) && fleet.as_ref().is_none_or(|it| it == of);
-        let today = Day::of(clock::now());
+        let today = Day::of(clock::cluster_now());
         let period: RangeInclusive<Day> = self.raft.read(|state| period(state, &request, today))?;
         let mut days: BTreeSet<Day> = self.raft.read(|state| self.meters.ledger.days(state));
         days.retain(|day| period.contains(day));

@@ -58,7 +58,7 @@ impl Leader {
     /// for, only one of each fleet has a trial.
     fn try_gateway(&self, state: &State, agent: &fleet_core::Agent) -> bool {
         let is_new: bool = match agent.rolled.0 {
-            0 => clock::now().0.abs_diff(agent.created.0) < NEW_BOT_MS,
+            0 => clock::cluster_now().0.abs_diff(agent.created.0) < NEW_BOT_MS,
             _ => agent.edits.as_ref().is_some_and(|edits| edits.tried == agent.rolled),
         };
         let rests: bool = self.api.observed.report_on(agent, |it| it.is_resting) == Some(true);
@@ -105,7 +105,7 @@ impl Source for Leader {
     const PAUSE: Duration = Duration::from_millis(50);
 
     fn now_seconds(&self) -> u64 {
-        clock::now().0 / 1_000
+        clock::cluster_now().0 / 1_000
     }
 
     async fn names(&self, parent: &str) -> Result<Vec<String>, Status> {

@@ -250,30 +250,24 @@ fn batch_length(waiting: &[Job]) -> usize {
     fits.count().max(1)
 }
 
-/// Waits until a new leader has heard enough voters to know whether its clock is right.
-async fn await_comparison(raft: &Node, compared_term: &mut u64) {
+/// Waits until this node knows the cluster's time, which its leader has usually told it long ago.
+pub(crate) async fn await_agreed_time(raft: &Node) {
     /// Longest wait, because a voter may be down, and voters of 0.6.0 tell no time.
-    const WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(500);
-    let RaftStatus { term, is_leader, .. } = raft.status();
-    if !is_leader || term == *compared_term {
-        return;
-    }
-    *compared_term = term;
+    const WAIT_MAX: Duration = Duration::from_millis(500);
     let end: Instant = Instant::now() + WAIT_MAX;
-    let is_known = || raft.is_clock_confirmed() || raft.contradicting_clocks().is_some();
-    while !is_known() && raft.status().is_leader && Instant::now() < end {
-        tokio::time::sleep(WAIT_MAX / 100).await;
+    while clock::agreed().is_none() && raft.status().is_leader && Instant::now() < end {
+        match raft.agreeing_clocks() {
+            Some(agreement) => clock::set_agreed(Some(agreement.time)),
+            None => tokio::time::sleep(WAIT_MAX / 100).await,
+        }
     }
 }
 
-/// Waits while this leader's clock differs from those of most voters. Either the clock is set
-/// right, or `leader/cluster/own_clock.rs` ends the term and so refuses the waiting commands.
-async fn await_right_clock(raft: &Node) {
-    /// Longest wait, because even a leader that cannot hand over has to fence lost nodes.
-    const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
-    let end: Instant = Instant::now() + WAIT_MAX;
-    while raft.contradicting_clocks().is_some() && raft.status().is_leader && Instant::now() < end {
-        tokio::time::sleep(WAIT_MAX / 100).await;
+/// Waits only before the first entry of a term, because the clocks may never agree.
+async fn await_agreed_time_once(raft: &Node, compared_term: &mut u64) {
+    if clock::agreed().is_none() && raft.status().term != *compared_term {
+        *compared_term = raft.status().term;
+        await_agreed_time(raft).await;
     }
 }
 
@@ -282,8 +276,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
     let mut gathering: Gathering = Gathering::new();
     let mut compared_term: u64 = 0;
     while !waiting.is_empty() || gathering.receive(&mut queue, &mut waiting).await {
-        await_comparison(&raft, &mut compared_term).await;
-        await_right_clock(&raft).await;
+        await_agreed_time_once(&raft, &mut compared_term).await;
         let count: usize = batch_length(&waiting);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let RaftStatus { term, voters, .. } = raft.status();
@@ -291,7 +284,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
         raft.read(|state| {
             let (planner, loss_check) = (Planner::beside_moves(state), LossCheck::new(state));
             let mut draft = Draft { planner, loss_check };
-            let (at, end) = (clock::now(), Instant::now() + BUILDING_MAX);
+            let (at, end) = (clock::cluster_now(), Instant::now() + BUILDING_MAX);
             let mut jobs = waiting.drain(..count);
             let mut weight: usize = 0;
             let is_audited = rules >= RULES_OF_GRANTS && has_audit(state);

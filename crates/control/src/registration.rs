@@ -359,7 +359,7 @@ impl RegistrationService for Service {
         }
         // This clock may be far behind after a boot, and the certificate would be born expired.
         let latest = raft.read(|state| state.events().values().next_back().map(|event| event.at));
-        let now = latest.map_or(clock::now(), |at| at.max(clock::now()));
+        let now = latest.map_or(clock::cluster_now(), |at| at.max(clock::cluster_now()));
         let end = now.plus_ms(life_s.min(CERTIFICATE_S_MAX) * 1_000);
         let issued =
             certificate_request_pem.parse().and_then(|it| authority.renew_node(node, &it, end));

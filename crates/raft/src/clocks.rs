@@ -1,7 +1,8 @@
 //! Compares the leader's calendar with those of the other voters.
 //!
 //! Each answer to a heartbeat has the follower's time. The leader lets that time run on by a steady
-//! clock, so a step of its own calendar shows at once, and before the next answer.
+//! clock, so a step of its own calendar shows at once, and before the next answer. Each
+//! heartbeat has the agreed time, so the next leader knows that time even if a voter is down.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,25 +10,28 @@ use std::{
     time::Duration,
 };
 
+use fleet_runtime::clock::TOLERANCE_MS;
 use fleet_types::{NodeId, Timestamp};
 use tokio::time::Instant;
 
-/// Largest difference between two clocks that counts as none, in milliseconds.
-pub const CLOCK_TOLERANCE_MS: u64 = 5_000;
 /// Age up to which an answer tells the time of a follower.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The calendar of this node, and the latest time that each follower has told.
+/// A majority of the voters whose calendars agree.
+pub struct Agreement {
+    /// Their present time.
+    pub time: Timestamp,
+    /// False if this node's calendar differs from theirs.
+    pub is_own: bool,
+}
+
+/// The latest time that each follower has told.
+#[derive(Default)]
 pub(crate) struct Clocks {
-    pub(crate) calendar: fn() -> Timestamp,
     told: Mutex<BTreeMap<NodeId, (Timestamp, Instant)>>,
 }
 
 impl Clocks {
-    pub(crate) fn new(calendar: fn() -> Timestamp) -> Self {
-        Self { calendar, told: Mutex::default() }
-    }
-
     fn told(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Timestamp, Instant)>> {
         self.told.lock().expect("no holder panics")
     }
@@ -39,41 +43,25 @@ impl Clocks {
         }
     }
 
-    /// Returns the followers that have answered lately, each with its present time in milliseconds.
-    fn present_times(&self) -> Vec<(NodeId, u64)> {
-        let run_on = |(node, (time, at)): (&NodeId, &(Timestamp, Instant))| {
+    /// Returns the present times of the `voters` that have answered lately.
+    fn present_times(&self, voters: &BTreeSet<NodeId>) -> Vec<Timestamp> {
+        let run_on = |(_, (time, at)): (&NodeId, &(Timestamp, Instant))| {
             let age: Duration = Some(at.elapsed()).filter(|age| *age <= ANSWER_AGE_MAX)?;
-            Some((*node, time.plus_ms(u64::try_from(age.as_millis()).ok()?).0))
+            Some(time.plus_ms(u64::try_from(age.as_millis()).ok()?))
         };
-        self.told().iter().filter_map(run_on).collect()
+        self.told().iter().filter(|(node, _)| voters.contains(node)).filter_map(run_on).collect()
     }
 
-    /// Returns whether this node and the followers whose clocks agree with it are a majority.
-    pub(crate) fn is_confirmed(&self, voters: &BTreeSet<NodeId>) -> bool {
-        let own_ms: u64 = (self.calendar)().0;
-        let agrees = |(node, time_ms): &(NodeId, u64)| {
-            voters.contains(node) && time_ms.abs_diff(own_ms) <= CLOCK_TOLERANCE_MS
+    /// Returns the time of most `voters`, if this leader's calendar shows `own`.
+    pub(crate) fn agreement(&self, own: Timestamp, voters: &BTreeSet<NodeId>) -> Option<Agreement> {
+        let mut times: Vec<Timestamp> = self.present_times(voters);
+        times.insert(0, own);
+        let has_majority = |middle: &Timestamp| {
+            let near = times.iter().filter(|it| it.0.abs_diff(middle.0) <= TOLERANCE_MS);
+            2 * near.count() > voters.len()
         };
-        2 * (1 + self.present_times().into_iter().filter(agrees).count()) > voters.len()
-    }
-
-    /// Returns a majority of the `voters` whose clocks agree with each other, and differ from this
-    /// node's clock.
-    pub(crate) fn contradicting_majority(
-        &self,
-        voters: impl FnOnce() -> BTreeSet<NodeId>,
-    ) -> Option<BTreeSet<NodeId>> {
-        let own_ms: u64 = (self.calendar)().0;
-        let mut differing: Vec<(NodeId, u64)> = self.present_times();
-        differing.retain(|(_, time_ms)| time_ms.abs_diff(own_ms) > CLOCK_TOLERANCE_MS);
-        differing.first()?;
-        let voters: BTreeSet<NodeId> = voters();
-        let near = |(_, middle_ms): &(NodeId, u64)| -> BTreeSet<NodeId> {
-            let all = differing.iter().filter(|(node, _)| voters.contains(node));
-            let near = all.filter(|(_, ms)| ms.abs_diff(*middle_ms) <= CLOCK_TOLERANCE_MS);
-            near.map(|(node, _)| *node).collect()
-        };
-        differing.iter().map(near).find(|group| 2 * group.len() > voters.len())
+        let time: Timestamp = times.iter().copied().find(has_majority)?;
+        Some(Agreement { time, is_own: time == own })
     }
 }
 
@@ -83,19 +71,21 @@ mod tests {
 
     const OWN_MS: u64 = 1_000_000;
 
-    fn is_contradicted(voters: u64, ahead_ms: &[u64]) -> bool {
-        let clocks = Clocks::new(|| Timestamp(OWN_MS));
+    fn agreed_ahead_ms(voters: u64, ahead_ms: &[u64]) -> Option<u64> {
+        let clocks = Clocks::default();
         (2..).zip(ahead_ms).for_each(|(follower, ahead)| clocks.note(follower, OWN_MS + ahead));
-        clocks.contradicting_majority(|| (1..=voters).map(NodeId).collect()).is_some()
+        let agreement = clocks.agreement(Timestamp(OWN_MS), &(1..=voters).map(NodeId).collect())?;
+        Some(agreement.time.0 - OWN_MS)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_majority_of_voters_that_agree_makes_a_clock_wrong() {
-        assert!(is_contradicted(3, &[60_000, 62_000]));
-        assert!(is_contradicted(5, &[60_000, 0, 62_000, 61_000]));
-        assert!(!is_contradicted(3, &[4_000, 5_000]));
-        assert!(!is_contradicted(3, &[60_000, 90_000]), "all three clocks differ");
-        assert!(!is_contradicted(3, &[60_000]), "one voter is down");
-        assert!(!is_contradicted(3, &[60_000, 0, 60_000]), "the last follower has no vote");
+    async fn only_a_majority_of_voters_that_agree_sets_the_time() {
+        assert_eq!(agreed_ahead_ms(1, &[]), Some(0));
+        assert_eq!(agreed_ahead_ms(3, &[60_000, 62_000]), Some(60_000));
+        assert_eq!(agreed_ahead_ms(5, &[60_000, 0, 62_000, 61_000]), Some(60_000));
+        assert_eq!(agreed_ahead_ms(3, &[4_000, 5_000]), Some(0));
+        assert_eq!(agreed_ahead_ms(3, &[60_000, 90_000]), None, "all three clocks differ");
+        assert_eq!(agreed_ahead_ms(3, &[60_000]), None, "one voter is down");
+        assert_eq!(agreed_ahead_ms(3, &[60_000, 0, 60_000]), Some(0), "the last has no vote");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use fleet_types::{LeaseTiming, NodeId, Timestamp};
+use fleet_types::{LeaseTiming, NodeId};
 use openraft::{Config, SnapshotPolicy};
 
 use crate::{error::OpenError, network::Dial};
@@ -39,8 +39,6 @@ pub struct RaftConfig {
     pub downtime: std::time::Duration,
     /// Heartbeat and election times.
     pub timing: LeaseTiming,
-    /// Reads this node's calendar, which the leader compares with those of its followers.
-    pub calendar: fn() -> Timestamp,
     /// Address of this node's peer listener.
     pub address: String,
     /// Connects to other nodes.

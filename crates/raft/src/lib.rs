@@ -73,7 +73,7 @@ mod thread;
 mod type_config;
 
 pub use changes::Changes;
-pub use clocks::CLOCK_TOLERANCE_MS;
+pub use clocks::Agreement;
 pub use config::{LogLimits, RaftConfig};
 pub use differences::Difference;
 pub use error::{AFTER_DAMAGE, OpenError, ProposeError, ReadError};

@@ -15,6 +15,7 @@ use fleet_proto::{
         install_snapshot_request::Header, raft_service_client::RaftServiceClient,
     },
 };
+use fleet_runtime::clock;
 use fleet_types::{NodeId, limits};
 use futures::{Stream, StreamExt, stream};
 use openraft::{
@@ -271,6 +272,7 @@ pub(crate) fn put_append(
         entries: rpc.entries.into_iter().map(put_entry).collect(),
         leader_commit: rpc.leader_commit.as_ref().map(put_log_id),
         target,
+        agreed_time_ms: clock::agreed().map_or(0, |time| time.0),
     }
 }
 
@@ -486,7 +488,7 @@ mod tests {
             acknowledged,
             answered,
             silences,
-            clocks: Arc::new(Clocks::new(Default::default)),
+            clocks: Arc::default(),
             digests: Arc::default(),
             election_timer: Arc::new(ElectionTimer::new(&LeaseTiming::of(LeaseProfile::Default))),
             aside,

@@ -17,6 +17,7 @@ use std::{
 use fleet_core::{Command, Outcome, Rejection, State};
 use fleet_mutants::{Mutant, planted};
 use fleet_proto::convert::storage::encode_batch;
+use fleet_runtime::clock;
 use fleet_types::NodeId;
 use openraft::{
     Raft, ReadPolicy,
@@ -34,7 +35,7 @@ use tokio::{
 use crate::{
     acknowledged::Acknowledged,
     changes::Changes,
-    clocks::Clocks,
+    clocks::{Agreement, Clocks},
     config::{RaftConfig, config},
     differences::{Difference, Digests},
     directory::Directory,
@@ -107,7 +108,7 @@ impl Node {
         let find: Find = Arc::new(move |node| known.find(node));
         let (own, find_first) = (options.address, find.clone());
         let removed = watch::Sender::new(false);
-        let clocks: Arc<Clocks> = Arc::new(Clocks::new(options.calendar));
+        let clocks: Arc<Clocks> = Arc::default();
         let election_timer = Arc::new(ElectionTimer::new(&options.timing));
         let network = Network {
             dial: dial.clone(),
@@ -396,16 +397,9 @@ impl Node {
         self.inner.digests.differences(self.id(), &self.status().voters)
     }
 
-    /// Returns a majority of the voters whose calendars agree, if this leader's calendar differs
-    /// from theirs.
-    pub fn contradicting_clocks(&self) -> Option<BTreeSet<NodeId>> {
-        self.inner.clocks.contradicting_majority(|| self.status().voters)
-    }
-
-    /// Returns whether the calendars of a majority of the voters are known to agree with this
-    /// leader's calendar.
-    pub fn is_clock_confirmed(&self) -> bool {
-        self.inner.clocks.is_confirmed(&self.status().voters)
+    /// Returns the time on which the calendars of most voters agree. Only the leader knows it.
+    pub fn agreeing_clocks(&self) -> Option<Agreement> {
+        self.inner.clocks.agreement(clock::now(), &self.status().voters)
     }
 
     /// Makes this voter stand only after the others have elected nobody, or as usual again. It

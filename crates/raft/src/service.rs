@@ -8,6 +8,7 @@ use std::{pin::Pin, sync::Arc};
 use fleet_proto::raft::{
     self as wire, append_entries_response as appended, raft_service_server::RaftService,
 };
+use fleet_runtime::clock;
 use fleet_types::{NodeId, Principal, Timestamp};
 use futures::{Stream, StreamExt};
 use openraft::{
@@ -111,8 +112,7 @@ fn put_appended(
         Err(AppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
     };
     let digest = inner.digests.own.lock().clone();
-    let now: Timestamp = (inner.clocks.calendar)();
-    wire::AppendEntriesResponse { result: Some(result), time_ms: now.0, digest }
+    wire::AppendEntriesResponse { result: Some(result), time_ms: clock::now().0, digest }
 }
 
 /// Returns the leader that has asked a candidate for `term` to take over, if any has.
@@ -138,6 +138,7 @@ impl RaftService for Service {
         let requests = request.into_inner().scan((), move |(), message| {
             let checked = message.and_then(|message| {
                 let target = message.target;
+                let agreed = Timestamp(message.agreed_time_ms);
                 let rpc = get_append(message)?;
                 service.check(caller, target, &rpc.vote)?;
                 service.inner.acknowledged.answering(rpc.vote.leader_id.term);
@@ -145,6 +146,9 @@ impl RaftService for Service {
                 service.inner.silences.hear_append(&rpc);
                 if rpc.vote >= pacing::vote(&service.inner.raft) {
                     service.inner.election_timer.reset();
+                    if agreed.0 > 0 {
+                        clock::set_agreed(Some(agreed));
+                    }
                 }
                 Ok(rpc)
             });

@@ -37,7 +37,6 @@ const LIMITS: LogLimits = LogLimits { between_snapshots: 50, kept: 10, held: 10 
 
 async fn open(id: u64, dir: &Path) -> Result<Node, OpenError> {
     Node::open(RaftConfig {
-        calendar: Default::default,
         downtime: std::time::Duration::ZERO,
         id: NodeId(id),
         dir: dir.to_owned(),

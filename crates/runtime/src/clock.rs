@@ -3,15 +3,25 @@
 //! A lease holder uses [`boot_ms`], which keeps counting while the machine sleeps. If the machine
 //! wakes up late, the holder finds that its lease is over. A lease waiter uses [`raw_ms`], which no
 //! time service adjusts and which stops during sleep, so the waiter can wait too long but never too
-//! short. Calendar time is only for display and for the lifetime of tokens.
+//! short. Voters date and expire records by [`cluster_now`], which one wrong calendar cannot move.
 
-use std::sync::OnceLock;
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicI64, Ordering},
+};
 
 use fleet_types::Timestamp;
 use nix::time::{ClockId, clock_gettime};
 
+/// Largest difference between two calendars that counts as none, in milliseconds.
+pub const TOLERANCE_MS: u64 = 5_000;
+
 /// The clocks of a test program. The cell stays empty in the product's programs.
 static REPLACEMENT: OnceLock<fn(ClockId) -> u64> = OnceLock::new();
+
+/// The cluster's time minus [`boot_ms`], so that a step of this machine's calendar leaves it alone.
+static CLUSTER_OFFSET_MS: AtomicI64 = AtomicI64::new(NO_OFFSET);
+const NO_OFFSET: i64 = i64::MIN;
 
 /// Lets each clock of this process return `now_ms(clock)`, for good. Only the first call counts.
 ///
@@ -45,4 +55,22 @@ pub fn raw_ms() -> u64 {
 /// Returns the current calendar time, which can jump.
 pub fn now() -> Timestamp {
     Timestamp(milliseconds(ClockId::CLOCK_REALTIME))
+}
+
+/// Notes the present time on which most voters agree, or forgets it.
+pub fn set_agreed(time: Option<Timestamp>) {
+    let offset_ms: Option<i64> = time.and_then(|time| time.0.checked_signed_diff(boot_ms()));
+    CLUSTER_OFFSET_MS.store(offset_ms.unwrap_or(NO_OFFSET), Ordering::Relaxed);
+}
+
+/// Returns the time of [`set_agreed`], plus the time that has passed since that call.
+pub fn agreed() -> Option<Timestamp> {
+    let offset_ms: i64 = CLUSTER_OFFSET_MS.load(Ordering::Relaxed);
+    (offset_ms != NO_OFFSET).then(|| Timestamp(boot_ms().saturating_add_signed(offset_ms)))
+}
+
+/// Returns the cluster's time: [`now`], unless that differs from the [`agreed`] time.
+pub fn cluster_now() -> Timestamp {
+    let own: Timestamp = now();
+    agreed().filter(|time| time.0.abs_diff(own.0) > TOLERANCE_MS).unwrap_or(own)
 }

@@ -40,7 +40,7 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     ("fleet-page", &["fleet-types", "fleet-proto", "fleet-text", "fleet-runtime", "fleet-client"]),
-    ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto", "fleet-mutants"]),
+    ("fleet-raft", &["fleet-types", "fleet-core", "fleet-proto", "fleet-runtime", "fleet-mutants"]),
     (
         "fleet-definition",
         &[

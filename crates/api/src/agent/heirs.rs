@@ -20,7 +20,7 @@ pub(super) fn defer(copies: &Copies, state: &State, fleet: &FleetName, drafts: &
     let id_of = |draft: &AgentDraft| AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
     let names: Vec<AgentId> = drafts.iter().map(id_of).collect();
     let homes = copies.known(state, names.iter());
-    let now = clock::now();
+    let now = clock::cluster_now();
     for (draft, id) in drafts.iter_mut().zip(&names) {
         let policy = draft.spec.wants.home;
         draft.node = draft.node.filter(|node| homes.may_begin_on(state, id, policy, *node, now));

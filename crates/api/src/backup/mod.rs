@@ -145,7 +145,7 @@ impl BackupService for Api {
         self.linearize().await?;
         // A backup without the latest usage is better than none.
         let _ = self.meters.commit(&self.raft, &self.proposer).await;
-        let taken = clock::now();
+        let taken = clock::cluster_now();
         let mut state = self.raft.copy_state().await.map_err(failed)?;
         let (cluster, secrets) = (self.identity.cluster.clone(), self.secrets.snapshot());
         let (ca_pem, rules) = (self.identity.ca_pem.clone(), self.raft.rules());

@@ -66,7 +66,8 @@ impl Api {
         let listing: Listing = with_restic(repository, list).await?;
         let record: Backups = self.backup_record().await?;
         // An attempt deletes snapshots one by one, and checks the target itself.
-        let met_attempt: bool = record.revision != before.revision || record.is_due(clock::now());
+        let met_attempt: bool =
+            record.revision != before.revision || record.is_due(clock::cluster_now());
         if !met_attempt
             && record.target.location == repository.location
             && let Some(checks) = with_listed_losses(&record, &self.identity.cluster, &listing)

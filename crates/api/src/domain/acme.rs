@@ -95,7 +95,7 @@ async fn attempt(api: &Api, known: &Certification) -> SiteCertificate {
     let mut stored = known.certificate.clone();
     let result = timeout(ORDER_MAX, Box::pin(order(api, known, &mut stored))).await;
     api.site.challenge.lock().expect("no holder panics").clear();
-    stored.ordered_ms = clock::now().0;
+    stored.ordered_ms = clock::cluster_now().0;
     stored.ordered_for = known.revision;
     let Err(error) = result.context("the order took over 3 minutes").flatten() else {
         tracing::info!(name = known.name(), "the domain has a new certificate");
@@ -118,7 +118,10 @@ async fn pass(api: &Api, unstored: &mut Option<SiteCertificate>) -> Result<Next,
         return Ok(Next::Change);
     };
     if unstored.is_none() {
-        match known.next_order_ms(clock::now().0).map(|it| it.saturating_sub(clock::now().0)) {
+        match known
+            .next_order_ms(clock::cluster_now().0)
+            .map(|it| it.saturating_sub(clock::cluster_now().0))
+        {
             Some(0) => *unstored = Some(attempt(api, &known).await),
             Some(ms @ ..PAUSE_MS_MAX) => return Ok(Next::Deadline(Duration::from_millis(ms))),
             _ => return Ok(Next::Change),

@@ -94,8 +94,8 @@ impl Api {
             known.domain.clone();
         let name = |id| Some(state.nodes().get(&NodeId(id))?.name.to_string());
         let workers = workers.into_iter().filter_map(name).collect();
-        let next = known.next_order_ms(clock::now().0).map(Timestamp);
-        let ordering = next.is_some_and(|it| it <= clock::now());
+        let next = known.next_order_ms(clock::cluster_now().0).map(Timestamp);
+        let ordering = next.is_some_and(|it| it <= clock::cluster_now());
         let of_order = (known.failures() > 0).then(|| known.certificate.failure.clone());
         let failure = of_order.or_else(|| own_certificates::failure(state, &known, certified));
         GetDomainResponse {

@@ -118,7 +118,7 @@ impl SiteService for Api {
         let settings = self.login_settings(&request).await?;
         let person = self.site.logins.finish(&settings, request.get_ref()).await?;
         let wanted = &request.get_ref().grant;
-        let now = clock::now();
+        let now = clock::cluster_now();
         let choose = |state: &State| {
             let grants = state.grants().values().map(Box::as_ref).filter(|it| !it.has_expired(now));
             person

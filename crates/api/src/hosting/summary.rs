@@ -42,7 +42,7 @@ impl Api {
     /// Returns the summary of a fleet; none if there is no such fleet.
     pub(super) fn summary(&self, state: &State, name: &FleetName) -> Option<FleetSummary> {
         let fleet = state.fleets().get(name)?;
-        let today = Day::of(clock::now());
+        let today = Day::of(clock::cluster_now());
         let spent = self.meters.ledger.spending(state, name, today).of(None);
         let budgets = fleet.models.budgets().collect();
         let suspension = state.suspension(name);

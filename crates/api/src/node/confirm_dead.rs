@@ -65,7 +65,7 @@ impl Api {
         );
         let has_copies = self.raft.rules() >= RULES_OF_HOME_COPIES;
         // Sticky and pinned agents may have run on without a lease until the power was cut.
-        let left = clock::now();
+        let left = clock::cluster_now();
         let copies = self.copies.clone();
         copies.refresh_after_loss(self.raft.read(|state| Copies::survivors(state, node))).await;
         let build: Build = Box::new(move |draft| {

@@ -168,7 +168,8 @@ impl Api {
         let (voters, left) = voters(state, &lost);
         let majority_lost = 2 * left <= voters;
         let homes = self.copies.known(state, state.placed_on(node).chain(state.unplaced()));
-        let heard = Timestamp(clock::now().0.saturating_sub(self.leases.age_ms(node).unwrap_or(0)));
+        let heard =
+            Timestamp(clock::cluster_now().0.saturating_sub(self.leases.age_ms(node).unwrap_or(0)));
         let pace = |node, runtime: &str| self.observed.pace(node, runtime);
         let mut losses = losses(state, node, &homes, heard, pace);
         if majority_lost {

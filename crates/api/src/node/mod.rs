@@ -136,7 +136,7 @@ fn deadline(request: &DrainNodeRequest) -> Result<Option<Timestamp>, Status> {
         return Err(invalid("is longer than 30 days"));
     }
     let after_ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
-    Ok(Some(clock::now().plus_ms(after_ms)))
+    Ok(Some(clock::cluster_now().plus_ms(after_ms)))
 }
 
 #[fleet_proto::service]

@@ -49,7 +49,8 @@ pub(crate) struct Absences(Mutex<BTreeMap<u32, Absence>>);
 /// Returns for how long an absence that the leader sees for the first time may last.
 fn allowance(agent: &Agent, leases: &Leases) -> Duration {
     let is_new_leader: bool = leases.term_age_ms().is_none_or(|ms| ms < FIRST_SURVEY_MS);
-    let age: Duration = Duration::from_millis(clock::now().0.saturating_sub(agent.created.0));
+    let age: Duration =
+        Duration::from_millis(clock::cluster_now().0.saturating_sub(agent.created.0));
     if is_new_leader { ORDINARY.saturating_sub(age).max(INHERITED) } else { ORDINARY }
 }
 

@@ -146,7 +146,7 @@ impl Api {
         caller: &Caller,
         with_agent_budgets: &BTreeSet<FleetName>,
     ) -> Vec<Problem> {
-        let today: Day = Day::of(clock::now());
+        let today: Day = Day::of(clock::cluster_now());
         // Skip the agents of fleets without any budget, because apply waits meanwhile.
         let has_budget = |fleet: &Fleet| {
             fleet.models.budgets().next().is_some() || with_agent_budgets.contains(&fleet.name)

@@ -128,7 +128,7 @@ pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<
 
 /// Names the latest result of each fleet that has not reached the place in its `tell`.
 pub(crate) fn of_results(state: &State, caller: &Caller) -> Vec<Problem> {
-    let now = fleet_runtime::clock::now();
+    let now = fleet_runtime::clock::cluster_now();
     let mut latest = BTreeMap::new();
     for task in state.undelivered_tasks().filter(|it| caller.sees(&it.agent.fleet)) {
         let age_ms = now.0.saturating_sub(task.ended.0);

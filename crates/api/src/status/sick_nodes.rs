@@ -177,7 +177,7 @@ fn of_relapses(node: &Node) -> Option<Problem> {
 fn of_bans(node: &Node) -> Option<Problem> {
     let Node { id, name, health, .. } = node;
     let until = health.bans.iter().map(|ban| ban.until).max()?;
-    let minutes = until.0.saturating_sub(fleet_runtime::clock::now().0).div_ceil(60_000);
+    let minutes = until.0.saturating_sub(fleet_runtime::clock::cluster_now().0).div_ceil(60_000);
     let kinds = health.bans.iter().map(|ban| match &ban.kind.fleet {
         Some(fleet) => format!("{} in fleet {fleet}", ban.kind.runtime),
         None => ban.kind.runtime.to_string(),

@@ -84,7 +84,7 @@ fn lost(id: &AgentId, counts: &WebhookCounts, now: Timestamp) -> Option<Problem>
 
 /// Returns the problems of the agents that a caller sees.
 pub(crate) fn find(state: &State, caller: &Caller) -> Vec<Problem> {
-    let now: Timestamp = clock::now();
+    let now: Timestamp = clock::cluster_now();
     let mut found: Vec<Problem> = Vec::new();
     for (id, counts) in state.webhook_counts().iter().filter(|(id, _)| caller.sees(&id.fleet)) {
         let own: [Option<Problem>; 3] =

@@ -184,7 +184,7 @@ impl Api {
             ));
         }
         let text: Option<String> = text
-            .filter(|_| !task.is_cut && !task.is_result_expired(clock::now()))
+            .filter(|_| !task.is_cut && !task.is_result_expired(clock::cluster_now()))
             .and_then(|it| open_text(&self.secrets.sealing, &it.fleet, &it.sealed));
         Ok((task, text))
     }

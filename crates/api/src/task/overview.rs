@@ -239,7 +239,7 @@ fn of_scheduled_task(state: &State, schedule: &Schedule, now: Timestamp) -> Opti
 
 /// Returns the problems with the tasks and the schedules that a caller sees.
 pub(crate) fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
-    let now: Timestamp = clock::now();
+    let now: Timestamp = clock::cluster_now();
     // The tasks of a deleted fleet stay until they expire.
     let is_shown = |fleet: &FleetName| caller.sees(fleet) && state.fleets().contains_key(fleet);
     let mut found: Vec<Problem> = state

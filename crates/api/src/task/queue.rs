@@ -38,7 +38,7 @@ pub(super) fn awaited_agent<'a>(state: &'a State, task: &'a Task) -> Option<&'a 
 }
 
 pub(super) fn is_paused(state: &State, agent: &Agent) -> bool {
-    paused_until(state, agent, clock::now()).is_some()
+    paused_until(state, agent, clock::cluster_now()).is_some()
 }
 
 impl Api {

@@ -129,7 +129,8 @@ fn predecessors(
     for (position, name) in request.after.iter().enumerate() {
         let tasks = find_all(state, caller, &resource::parse_in_fleet("after", "tasks", name)?)?;
         tasks.iter().try_for_each(|task| check_call_is_open(caller, task))?;
-        if let Some(old) = tasks.iter().find(|it| it.is_result_expired(fleet_runtime::clock::now()))
+        if let Some(old) =
+            tasks.iter().find(|it| it.is_result_expired(fleet_runtime::clock::cluster_now()))
         {
             return Err(from_rejection(
                 &TaskRejection::TextGone(old.agent.fleet.clone(), old.id).into(),

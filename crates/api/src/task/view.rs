@@ -92,7 +92,7 @@ impl Api {
     fn waits_for(&self, state: &State, task: &Task, budgets: &mut Budgets) -> String {
         let Some(agent) = queue::awaited_agent(state, task) else { return String::new() };
         let in_session = || state.earlier_in_session(task).map(Obstacle::Predecessor);
-        let words = match state.obstacle_of(task, clock::now()).or_else(in_session) {
+        let words = match state.obstacle_of(task, clock::cluster_now()).or_else(in_session) {
             Some(Obstacle::Predecessor(id)) => {
                 let name = convert::name_of(state, id).unwrap_or_default();
                 return format!("waits for task {}", fleet_proto::resource::shortened(&name));
@@ -134,7 +134,7 @@ impl Api {
         let mut shown = convert::task(state, task);
         let now = match task.state {
             TaskState::Waiting => self.waits_for(state, task, budgets),
-            TaskState::Running if task.must_stop(clock::now()) => {
+            TaskState::Running if task.must_stop(clock::cluster_now()) => {
                 "is being stopped, and ends when its node confirms that".to_owned()
             }
             TaskState::Running => "runs".to_owned(),
@@ -155,7 +155,7 @@ impl Api {
             task.terms.after.iter().filter_map(|id| convert::name_of(state, *id)).collect();
         shown.texts_hidden = !reads_texts(caller) || task.is_call() && !reads_calls(caller);
         shown.tool_call = self.show_call(state, caller, task);
-        let is_expired: bool = task.is_result_expired(clock::now());
+        let is_expired: bool = task.is_result_expired(clock::cluster_now());
         let result = state.task_text(TextKey::Result(task.id)).filter(|_| !is_expired);
         if task.state == TaskState::Succeeded && result.is_none() {
             shown.result_gone = is_expired || task.result.is_none();

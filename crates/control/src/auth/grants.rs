@@ -86,7 +86,7 @@ pub(super) fn check_with_invitations(
     let subject = [("subject", name.as_str())];
     let mut known = raft.read(|state| state.grants().get(name).cloned());
     if let Some(grant) = known.as_mut().filter(|it| it.login.is_some()) {
-        let is_open = |it| raft.read(|state| state.is_session_open(it, clock::now()));
+        let is_open = |it| raft.read(|state| state.is_session_open(it, clock::cluster_now()));
         if !grant.session(hash).is_some_and(is_open) {
             let why = format!("the session of {name} has ended: log in again");
             return Err(status(Code::Unauthenticated, "LOGIN_ENDED", why, &subject));
@@ -100,11 +100,11 @@ pub(super) fn check_with_invitations(
         let why = format!("the token of {name} was revoked, or is wrong: {WAY_BACK}");
         return Err(status(Code::Unauthenticated, "GRANT_REVOKED", why, &subject));
     };
-    if grant.invited_until().is_some_and(|until| until <= clock::now()) {
+    if grant.invited_until().is_some_and(|until| until <= clock::cluster_now()) {
         let why = format!("the invitation of {name} has expired: ask the operator for a new one");
         return Err(status(Code::Unauthenticated, "INVITATION_EXPIRED", why, &subject));
     }
-    match grant.expires.filter(|_| grant.has_expired(clock::now())) {
+    match grant.expires.filter(|_| grant.has_expired(clock::cluster_now())) {
         Some(expires) => {
             let at = prost_types::Timestamp { nanos: 0, ..timestamp(expires) };
             let why = format!("the grant {name} expired at {at}: {WAY_BACK}");

@@ -91,7 +91,7 @@ pub fn with_listed_losses(
     } else {
         return None;
     }
-    checks.repaired = clock::now();
+    checks.repaired = clock::cluster_now();
     withdraw_proof(&mut checks);
     Some(checks)
 }
@@ -179,7 +179,7 @@ impl Upkeep {
             None if lacks_latest => "the previous backup is lost for good".into(),
             None => return,
         };
-        checks.repaired = clock::now();
+        checks.repaired = clock::cluster_now();
         withdraw_proof(checks);
         tracing::warn!(damage = checks.damage, "the target has lost backups");
     }
@@ -227,7 +227,7 @@ impl Upkeep {
             checks.damage += &format!("; the intact parts were not salvaged: {why}");
         }
         checks.corrupt.clear();
-        checks.repaired = clock::now();
+        checks.repaired = clock::cluster_now();
         self.has_repaired = true;
         Ok(())
     }
@@ -262,7 +262,7 @@ impl Upkeep {
     /// Reads the backups back, and marks the damaged ones. Returns the snapshots, or none after a
     /// repair. Then the nodes must store their HOMEs again, and a further check must follow.
     pub(crate) fn check(&mut self, restic: &Restic) -> Result<Option<Listing>, ResticError> {
-        let began: Timestamp = clock::now();
+        let began: Timestamp = clock::cluster_now();
         let reading: Reading = match self.has_read && !self.record.reads_all {
             true => Reading::Nothing,
             false => next_reading(&self.record, self.home_bytes, began),
@@ -326,12 +326,13 @@ impl Upkeep {
             !backup.is_among(self.replaced.iter().chain(&self.record.unwanted))
                 || needed.contains(backup)
         });
-        let kept: Vec<&Stored> = kept(&backups, &self.record, clock::now());
+        let kept: Vec<&Stored> = kept(&backups, &self.record, clock::cluster_now());
         let unneeded: Vec<&str> = listing.unneeded(&self.cluster, &kept);
         self.forget(restic, &unneeded, is_full)?;
         self.record.checks.damaged.retain(|id| kept.iter().any(|backup| backup.is_among([id])));
         let is_due: bool = !self.record.unwanted.is_empty()
-            || !unneeded.is_empty() && self.record.pruned.0.abs_diff(clock::now().0) >= DAY_MS;
+            || !unneeded.is_empty()
+                && self.record.pruned.0.abs_diff(clock::cluster_now().0) >= DAY_MS;
         let is_blocked: bool = self.has_gaps && !self.record.checks.damaged.is_empty();
         if is_blocked && is_full {
             return Err(ResticError::Invalid(

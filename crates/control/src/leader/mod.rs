@@ -44,8 +44,8 @@ use tokio::task::JoinSet;
 use self::{
     agents::{hosts, moves, placing, relocation},
     cluster::{
-        elections, fencing, healing, keys, links, meeting, outages, own_clock, raft_members, signs,
-        voters,
+        agreed_time, elections, fencing, healing, keys, links, meeting, outages, raft_members,
+        signs, voters,
     },
     driver::{Driver, Duty, Rhythm, Topic},
     homes::{backups, copies, lists, uncopied},
@@ -133,7 +133,7 @@ impl Leader {
         self.start(loops, links::RHYTHM, links::run);
         self.start(loops, signs::RHYTHM, signs::run);
         self.start(loops, signs::lease_port::RHYTHM, signs::lease_port::run);
-        self.start(loops, own_clock::RHYTHM, own_clock::run);
+        self.start(loops, agreed_time::RHYTHM, agreed_time::run);
         self.start(loops, tasks::RHYTHM, |leader, duty| tasks::run(leader, duty, term));
         self.start(loops, tasks::schedules::RHYTHM, tasks::schedules::run);
         self.start(loops, tasks::preparing::RHYTHM, tasks::preparing::run);
@@ -166,6 +166,7 @@ impl Leader {
             self.raft.read(|state| self.copies.clear(state, &self.timers));
             self.observed.turns.reset(&self.timers);
             tracing::info!(raft.term = term, "this node leads");
+            crate::proposer::await_agreed_time(&self.raft).await;
             let leader = Self { proposer: self.proposer.of(term), ..self.clone() };
             let mut loops = JoinSet::new();
             leader.start_all(&mut loops, term);

@@ -139,7 +139,7 @@ pub(crate) fn lease_end(
     timing: &LeaseTiming,
 ) -> Timestamp {
     let lease_ms = class.lease_ms(timing.lease_ms).max(timing_of(node, timing).lease_ms);
-    Timestamp(clock::now().0.saturating_sub(silent_ms.saturating_sub(lease_ms)))
+    Timestamp(clock::cluster_now().0.saturating_sub(silent_ms.saturating_sub(lease_ms)))
 }
 
 /// Returns how many milliseconds a leader waits for a node that has not come back since a recovery.

@@ -17,7 +17,6 @@ use crate::test_records::{NODE, registered_node};
 async fn start(dir: &Path) -> Proposer {
     let node = registered_node();
     let raft = Node::open(RaftConfig {
-        calendar: Default::default,
         downtime: std::time::Duration::ZERO,
         id: NODE,
         dir: dir.join("raft"),

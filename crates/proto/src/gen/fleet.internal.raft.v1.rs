@@ -17,6 +17,9 @@ pub struct AppendEntriesRequest {
     /// Number of the node that the request is meant for. Any other node refuses the request.
     #[prost(uint64, tag = "5")]
     pub target: u64,
+    /// The time on which most voters agree, in milliseconds since 1970; 0 if the leader knows none.
+    #[prost(uint64, tag = "6")]
+    pub agreed_time_ms: u64,
 }
 impl ::prost::Name for AppendEntriesRequest {
     const NAME: &'static str = "AppendEntriesRequest";

@@ -68,7 +68,6 @@ impl Daemon {
             dir: self.data.raft(),
             acknowledged: self.data.path().join("acknowledged"),
             timing: self.timing,
-            calendar: fleet_runtime::clock::now,
             address: self.me.address.peer.clone(),
             dial: Arc::new(move |node, address| connect_node(&identity, node, address)),
             log: LogLimits::default(),

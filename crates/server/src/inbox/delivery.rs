@@ -226,7 +226,7 @@ impl Courier {
         let mut failures: u32 = 0;
         let mut busy: u32 = 0;
         while self.is_first(webhook) {
-            if clock::now() >= webhook.stored.plus_ms(WEBHOOKS_KEPT_MS) {
+            if clock::cluster_now() >= webhook.stored.plus_ms(WEBHOOKS_KEPT_MS) {
                 return lost(WebhookFate::Expired, "has expired");
             }
             if self.state_of(&webhook.agent) == Some(AgentState::Starting) {

@@ -3,11 +3,14 @@
 //! Dropping a runtime ends all tasks of its machine at once, as a power cut does.
 
 use std::{
+    cell::Cell,
     sync::{Arc, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use fleet_client::network::{self, Network};
+use fleet_runtime::clock;
+use fleet_types::Timestamp;
 use tokio::{
     runtime::{Builder, Runtime},
     task::JoinHandle,
@@ -31,6 +34,8 @@ pub(crate) struct Stepped {
     /// The common time 0 on the runtime's own clock.
     start: Instant,
     network: Arc<dyn Network>,
+    /// The cluster's time, as this machine knew it at the end of its last turn.
+    agreed: Cell<Option<Timestamp>>,
 }
 
 impl Stepped {
@@ -56,17 +61,21 @@ impl Lockstep {
             .build()
             .expect("a runtime");
         let start = runtime.block_on(async { Instant::now() }) - self.now;
-        Stepped { runtime, start, network }
+        Stepped { runtime, start, network, agreed: Cell::default() }
     }
 
     /// Gives each machine one turn. Its calendar is ahead by the time beside it.
     pub(crate) fn tick<'a>(&mut self, machines: impl Iterator<Item = (&'a Stepped, Duration)>) {
         self.now += TICK;
-        for (Stepped { runtime, start, network }, ahead) in machines {
+        for (Stepped { runtime, start, network, agreed }, ahead) in machines {
             *SKIPPED.lock().expect("no holder panics") = ahead;
             *START.lock().expect("no holder panics") = Some(*start);
             network::replace_for_tests(Some(network.clone()));
-            runtime.block_on(async { sleep_until(*start + self.now).await });
+            runtime.block_on(async {
+                clock::set_agreed(agreed.get());
+                sleep_until(*start + self.now).await;
+                agreed.set(clock::agreed());
+            });
         }
         network::replace_for_tests(None);
     }

@@ -49,14 +49,16 @@ fn now_ms(clock: ClockId) -> u64 {
     START_MS + u64::try_from(passed.as_millis()).expect("a short test")
 }
 
-/// Lets only the calendar jump ahead. Leases, sessions and timers go on undisturbed.
+/// Lets only the calendar jump ahead on all nodes. Leases, sessions and timers go on undisturbed.
 pub fn skip_calendar(by: Duration) {
     *SKIPPED.lock().expect("no holder panics") += by;
+    clock::set_agreed(None);
 }
 
 /// Takes all of [`skip_calendar`] back.
 pub fn reset_calendar() {
     *SKIPPED.lock().expect("no holder panics") = Duration::ZERO;
+    clock::set_agreed(None);
 }
 
 /// Lets the clocks of the product jump ahead, while tokio's timers stay. The jump ends all leases.
@@ -91,6 +93,7 @@ pub(crate) fn run_paused(test: impl Future<Output = ()>) {
         *SKIPPED.lock().expect("no holder panics") = Duration::ZERO;
         #[expect(clippy::disallowed_methods, reason = "no real agent runs in this process")]
         clock::replace_for_tests(now_ms);
+        clock::set_agreed(None);
         test.await;
     });
 }

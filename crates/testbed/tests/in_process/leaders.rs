@@ -100,35 +100,52 @@ fn a_voter_that_takes_no_entries_is_no_spare() {
 }
 
 #[test]
-fn a_leader_whose_clock_jumps_hands_over_before_it_dates_an_entry() {
+fn a_leader_whose_clock_jumps_dates_by_the_others_and_hands_over() {
     Scene::play(3, 0, |scene| async move {
         let [wrong, sound, _] = roles(&scene).await;
         let before = create_fleet(&scene, sound, "before").await.unwrap();
         scene.set_calendar_ahead(wrong, TWO_DAYS);
-        let during = create_fleet(&scene, wrong, "during").await;
-        assert!(during.is_none_or(|at| at < before + 60), "{during:?} after {before}");
-        sleep(SECOND * 5).await;
+        let during = create_fleet(&scene, wrong, "during").await.unwrap();
+        assert!(during < before + 60, "{during} after {before}");
+        sleep(SECOND * 70).await;
         assert_ne!(scene.leader(sound).await, wrong);
-        assert!(create_fleet(&scene, sound, "after").await.unwrap() < before + 60);
+        assert!(create_fleet(&scene, sound, "after").await.unwrap() < before + 120);
     });
 }
 
 #[test]
-fn a_new_leader_dates_no_entry_before_it_has_compared_the_clocks() {
+fn the_only_voter_that_reaches_all_keeps_the_lead_despite_its_clock() {
     Scene::play(3, 0, |scene| async move {
         let [first, wrong, other] = roles(&scene).await;
         let before = create_fleet(&scene, first, "before").await.unwrap();
         let term = status(&scene, first).await.term;
         scene.set_calendar_ahead(wrong, TWO_DAYS);
-        // Only the voter with the wrong clock reaches both others, so it keeps getting the lead.
         scene.cut_link(first, other);
         sleep(SECOND * 200).await;
-        assert!(status(&scene, wrong).await.term > term + 3);
+        assert_eq!(scene.leader(wrong).await, wrong);
+        assert_eq!(status(&scene, wrong).await.term, term + 1);
+        let during = create_fleet(&scene, wrong, "during").await.unwrap();
+        assert!((200..210).contains(&(during - before)), "{during} after {before}");
         let mut events = EventServiceClient::new(scene.admin(wrong));
         let listed = events.list_events(v1::ListEventsRequest::default()).await.unwrap();
         for event in listed.into_inner().events {
-            assert!(event.event_time.unwrap().seconds < before + 600, "{event:?}");
+            assert!(event.event_time.unwrap().seconds <= during, "{event:?}");
         }
+    });
+}
+
+#[test]
+fn the_time_runs_on_while_the_two_remaining_voters_disagree() {
+    Scene::play(3, 0, |scene| async move {
+        let [lost, one, other] = roles(&scene).await;
+        let before = create_fleet(&scene, lost, "before").await.unwrap();
+        scene.cut_off(&[lost]);
+        // Both are wrong, so that it does not matter which of them leads.
+        scene.set_calendar_ahead(one, TWO_DAYS);
+        scene.set_calendar_ahead(other, TWO_DAYS * 2);
+        sleep(SECOND * 60).await;
+        let during = create_fleet(&scene, one, "during").await.unwrap();
+        assert!((60..70).contains(&(during - before)), "{during} after {before}");
     });
 }
 
@@ -137,9 +154,12 @@ fn a_leader_stays_if_all_clocks_jump_together() {
     Scene::play(3, 0, |scene| async move {
         let [leader, ..] = roles(&scene).await;
         let term = status(&scene, leader).await.term;
+        let before = create_fleet(&scene, leader, "before").await.unwrap();
         (1..=3).for_each(|number| scene.set_calendar_ahead(number, TWO_DAYS));
-        assert!(create_fleet(&scene, leader, "later").await.is_some());
-        sleep(SECOND * 5).await;
+        sleep(SECOND * 3).await;
+        let later = create_fleet(&scene, leader, "later").await.unwrap();
+        assert!(later - before > TWO_DAYS.as_secs().cast_signed(), "{later} after {before}");
+        sleep(SECOND * 70).await;
         assert_eq!(status(&scene, leader).await.term, term);
     });
 }

@@ -79,7 +79,7 @@ fn request(
         .header(header::CONTENT_TYPE, "application/json");
     let body = body.unwrap_or_default();
     if !target.signing_key.is_empty() {
-        let seconds = clock::now().0 / 1_000;
+        let seconds = clock::cluster_now().0 / 1_000;
         let mac = Hmac::<Sha256>::new_from_slice(target.signing_key.as_bytes());
         let mac = mac.expect("any length is a key").chain_update(format!("{seconds}.{body}"));
         let signature = format!("t={seconds},v1={:x}", mac.finalize().into_bytes());
@@ -165,7 +165,9 @@ impl Deliveries {
         let mut all = self.all();
         let latest = all.entry((notifier.name.clone(), notifier.salt.clone())).or_default();
         match &result {
-            Ok(()) => *latest = Latest { success: Some(clock::now()), failure: String::new() },
+            Ok(()) => {
+                *latest = Latest { success: Some(clock::cluster_now()), failure: String::new() }
+            }
             Err(failure) => latest.failure.clone_from(&failure.why),
         }
         result

@@ -63,7 +63,7 @@ impl Reports {
     /// Returns the reports to send, the oldest first. Outages in quick succession share a message.
     pub(super) fn due(&self, state: &State, patience: Patience) -> Vec<ToldProblem> {
         let latest: Option<Timestamp> = self.latest.as_ref().map(|report| report.told);
-        if latest.is_some_and(|at| clock::now() < at.plus_ms(patience.calm_ms)) {
+        if latest.is_some_and(|at| clock::cluster_now() < at.plus_ms(patience.calm_ms)) {
             return Vec::new();
         }
         let report = |Outage { at, length_ms, agents }: Outage| {
@@ -120,7 +120,7 @@ async fn alarm(api: &Api) -> Option<Problem> {
         ),
         severity: Severity::Critical.into(),
         command: "fleet-cluster status".into(),
-        start_time: Some(timestamp(Timestamp(clock::now().0.saturating_sub(silent_ms)))),
+        start_time: Some(timestamp(Timestamp(clock::cluster_now().0.saturating_sub(silent_ms)))),
         ..Problem::default()
     })
 }

@@ -167,7 +167,7 @@ async fn finish(api: Arc<Api>, task: Task) {
         match api.pass_on(&task).await {
             Ok(told) => break told,
             Err(Miss::Final(why)) => break Told::Failed(why.into()),
-            Err(Miss::Passing(why)) if clock::now() > task.ended.plus_ms(patience_ms) => {
+            Err(Miss::Passing(why)) if clock::cluster_now() > task.ended.plus_ms(patience_ms) => {
                 break Told::Failed(why);
             }
             Err(Miss::Passing(_)) => sleep(pause).await,

@@ -160,7 +160,7 @@ async fn tell(api: &Api, mut notifier: Notifier, patience: Patience, timers: &Ti
         let problems: Vec<&Problem> = all.iter().filter(|it| concerns(&notifier, it)).collect();
         let may_last = |told: &ToldProblem| endings.may_last(api, &present, told);
         let news: Option<News> =
-            editor.news(&problems, &notifier.told, may_last, patience, clock::now());
+            editor.news(&problems, &notifier.told, may_last, patience, clock::cluster_now());
         let outages: Vec<ToldProblem> = api.raft.read(|state| reports.due(state, patience));
         pause = POLL.max(began.elapsed() * PAUSE_PER_LOOK) * slowdown;
         let mut news: News = match news {

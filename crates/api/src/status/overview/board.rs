@@ -237,7 +237,7 @@ impl Board {
     /// Returns whether the picture is recent enough for a new reader.
     pub(super) fn is_fresh(&self) -> bool {
         let picture = self.picture();
-        picture.is_current && clock::now() <= picture.surveyed.plus_ms(FRESH_MS)
+        picture.is_current && clock::cluster_now() <= picture.surveyed.plus_ms(FRESH_MS)
     }
 
     /// Returns once somebody watches, or a caller has found a problem that the board lacks.
@@ -288,7 +288,7 @@ impl Board {
     /// Takes over the result of a survey.
     pub(super) fn update(&self, mut status: ClusterStatus, mut agents: AllFacts) {
         mark_troubled(&mut agents, &status.problems);
-        let now = clock::now();
+        let now = clock::cluster_now();
         let mut guard = self.picture();
         if guard.now.term != status.term {
             let first = Position { term: status.term, survey: 0 };

@@ -174,7 +174,7 @@ impl Scrape {
             self.gauge("fleet_budget_used_ratio", "Used share of a budget.", &["fleet", "budget"]);
         for (name, fleet) in state.fleets().iter().filter(|(_, it)| !it.models.routes.is_empty()) {
             let spent: Spent =
-                api.meters.ledger.spending(state, name, Day::of(clock::now())).of(None);
+                api.meters.ledger.spending(state, name, Day::of(clock::cluster_now())).of(None);
             let values: [f64; 5] = [
                 float(spent.today.tokens()),
                 float(spent.month.tokens()),
@@ -207,7 +207,7 @@ impl Scrape {
             }
             oldest.with_label_values(&[fleet.as_str()]).set(0.0);
         }
-        let now = clock::now();
+        let now = clock::cluster_now();
         let of_agents = state
             .agents_with_tasks()
             .filter_map(|agent| state.open_tasks(agent).find(|it| !it.is_held()));

@@ -126,7 +126,7 @@ impl Reader {
             Some(last) => self.unfinished = Some((round, last)),
             None => self.finish(&round, &mut response),
         }
-        response.time = Some(timestamp(clock::now()));
+        response.time = Some(timestamp(clock::cluster_now()));
         Ok(response)
     }
 

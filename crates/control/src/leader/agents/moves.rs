@@ -62,7 +62,7 @@ impl OngoingMoves {
             }
             let (node, _) = agent.former.filter(|(node, _)| drained(node))?;
             let evidence = placement.map_or(&agent.evidence, |it| &it.evidence);
-            let arrives = placement.is_none_or(|it| it.placed.plus_ms(late) > clock::now());
+            let arrives = placement.is_none_or(|it| it.placed.plus_ms(late) > clock::cluster_now());
             let left = arrives && *evidence == Evidence::ConfirmedEmpty;
             left.then(|| (agent.id.clone(), (node, now)))
         });
@@ -108,7 +108,7 @@ fn leaving_now(agent: &Agent) -> Option<(AgentId, (NodeId, Instant))> {
 /// up on their new nodes yet.
 pub fn count_moving(state: &State, observed: &Observed) -> usize {
     let late = u64::try_from(ARRIVING_MAX.as_millis()).unwrap_or(u64::MAX);
-    let now = clock::now();
+    let now = clock::cluster_now();
     let arrives = |agent: &&Agent| {
         let moved = agent.placement.as_ref().is_some_and(|it| {
             it.evidence == Evidence::ConfirmedEmpty && !it.evicting && it.placed.plus_ms(late) > now
@@ -152,7 +152,8 @@ impl DrainWaits {
         let mut patient: BTreeSet<NodeId> = BTreeSet::new();
         for node in state.nodes().values().filter(|it| it.schedulable == Schedulable::Draining) {
             let deadline: Option<Timestamp> = node.drain.and_then(|drain| drain.deadline);
-            let left_ms: u64 = deadline.map_or(u64::MAX, |at| at.0.saturating_sub(clock::now().0));
+            let left_ms: u64 =
+                deadline.map_or(u64::MAX, |at| at.0.saturating_sub(clock::cluster_now().0));
             let wait: Duration = Duration::from_millis(wait_ms.min(left_ms / 2));
             let end: Instant = known.0.get(&(node.id, deadline)).copied().unwrap_or(now + wait);
             self.0.insert((node.id, deadline), end);
@@ -210,7 +211,7 @@ impl Mover {
             failures.holds_balance || !arriving.is_empty() || state.on_the_move().next().is_some();
         let progress = self.balance.progress(state, is_moving).filter(|_| is_calm);
         let facts = Facts {
-            now: clock::now(),
+            now: clock::cluster_now(),
             silent: &leader.leases.suspected_lost(state, &leader.timing),
             doubtful: &|agent| leader.copies.doubtful_nodes(state, agent),
             sick: &sick,
@@ -351,7 +352,7 @@ mod tests {
             agent(4),
             at(5, 1, true, 2, Timestamp(1)),
             at(6, 1, false, 2, Timestamp(1)),
-            at(7, 2, false, 1, clock::now()),
+            at(7, 2, false, 1, clock::cluster_now()),
             at(8, 2, false, 1, Timestamp(1)),
         ];
         let up = |record| match record {

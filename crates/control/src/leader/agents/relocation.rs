@@ -40,7 +40,7 @@ pub(in crate::leader) fn service(leader: &Leader, state: &State, agent: &Agent) 
 
 fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisions {
     let facts = Facts {
-        now: clock::now(),
+        now: clock::cluster_now(),
         steady_ms: clock::raw_ms(),
         failing_ms: leader.timers.failing_after_ms,
         is_stored: leader.raft.rules() >= RULES_OF_TROUBLES,

@@ -75,7 +75,9 @@ async fn fence(leader: &Leader, duty: &mut Duty, overdue: OverdueNode) {
     let OverdueNode { node, epoch, waited_ms, reach } = overdue;
     let left = leader.raft.read(|state| {
         let known = state.nodes().get(&node);
-        known.map_or_else(clock::now, |it| leader.leases.ran_until(it, reach, &leader.timing))
+        known.map_or_else(clock::cluster_now, |it| {
+            leader.leases.ran_until(it, reach, &leader.timing)
+        })
     });
     let others = leader.raft.read(|state| {
         let suspected = leader.leases.suspected_lost(state, &leader.timing);

@@ -113,7 +113,8 @@ fn remedies(
         is_minority,
         silent: &leader.leases.suspected_lost(state, &leader.timing),
         leader: leader.raft.id(),
-        lease_end: clock::now().plus_ms(COMMIT_MAX.as_secs() * 1_000 + leader.timing.lease_ms),
+        lease_end: clock::cluster_now()
+            .plus_ms(COMMIT_MAX.as_secs() * 1_000 + leader.timing.lease_ms),
         acknowledges_directly: &|agent| acknowledges_directly(leader, state, agent),
     };
     let mut remedies: BTreeMap<NodeId, Remedy> = healing::plan(state, &facts);
@@ -147,7 +148,8 @@ fn decide(leader: &Leader, state: &State, pending: &mut Pending) -> Pass {
         sick_after_ms: leader.timers.sick_after_ms,
         sound_after_ms: leader.timers.sound_after_ms,
     };
-    let diagnosis = healing::diagnose(state, &signs, pending, waits, clock::now(), clock::raw_ms());
+    let diagnosis =
+        healing::diagnose(state, &signs, pending, waits, clock::cluster_now(), clock::raw_ms());
     let remedies = remedies(leader, state, &signs, diagnosis.is_minority);
     let revocations = remedies.iter().filter(|(_, remedy)| remedy.fences).filter_map(|(id, _)| {
         let node: &Node = state.nodes().get(id).filter(|node| !node.is_revoked)?;
@@ -177,7 +179,12 @@ fn worse_voters(
         let is_unfit = unfit.contains(&node.id);
         let is_cut_off = is_unfit && signs.get(&node.id).is_some_and(Signs::is_cut_off);
         // The previous leader may have had worse links, which a new leader does not know at once.
-        (is_cut_off, findings.count_broken(state, node.id), is_unfit && findings.leader.is_some())
+        let are_links_known: bool = findings.leader.is_some();
+        // The leader's own calendar still dates its requests to the target of backups.
+        let has_wrong_clock: bool =
+            !findings.is_time_disputed && findings.clocks_ahead_ms.contains_key(&node.id);
+        let broken: [usize; 2] = findings.count_broken(state, node.id);
+        (is_cut_off, broken, is_unfit && are_links_known, has_wrong_clock && are_links_known)
     };
     let voters = state.nodes().values().filter(|it| it.role == Role::Voter);
     let is_able = |it: &Node| {

@@ -286,8 +286,9 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
             .findings()
             .leader
             .or((findings.blocked.len() == suspected.len()).then(|| leader.raft.id()));
+        let clocks_differ: bool = !findings.clocks_ahead_ms.is_empty();
         leader.links.publish(findings);
-        if !suspected.is_empty() {
+        if !suspected.is_empty() || clocks_differ {
             leader.driver.wake(&[Topic::Signs]);
         }
         let next = Instant::now() + if is_calm { usual_pause } else { usual_pause.min(RECHECK) };

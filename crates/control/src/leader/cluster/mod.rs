@@ -4,7 +4,7 @@
 //! - `healing.rs` takes agents and the lead away from sick nodes.
 //! - `signs/` collects the measurements that show a sick node.
 //! - `links.rs` looks for blocked ports and wrong clocks.
-//! - `own_clock.rs` takes the lead from a voter with a wrong clock.
+//! - `agreed_time.rs` keeps the cluster's time at that of most voters.
 //! - `outages.rs` records times without a majority.
 //! - `elections.rs` records who leads.
 //! - `voters.rs` keeps the number of voters.
@@ -12,6 +12,7 @@
 //! - `meeting.rs` finds the nodes after a recovery.
 //! - `keys.rs` replaces the key that encrypts secrets.
 
+pub(super) mod agreed_time;
 pub(super) mod elections;
 pub(super) mod fencing;
 pub(super) mod healing;
@@ -19,7 +20,6 @@ pub mod keys;
 pub mod links;
 pub(super) mod meeting;
 pub(super) mod outages;
-pub(super) mod own_clock;
 pub(super) mod raft_members;
 pub(super) mod signs;
 pub(super) mod voters;

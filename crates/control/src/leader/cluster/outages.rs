@@ -29,7 +29,7 @@ fn milliseconds(time: Duration) -> u64 {
 fn outage(leader: &Leader, gap: Duration, ago: Duration) -> Option<RecordOutage> {
     let length_ms: u64 = milliseconds(gap);
     (length_ms >= leader.timing.holder_ms()).then(|| RecordOutage {
-        ended: Timestamp(clock::now().0.saturating_sub(milliseconds(ago))),
+        ended: Timestamp(clock::cluster_now().0.saturating_sub(milliseconds(ago))),
         length_ms,
         lease_ms: leader.timing.lease_ms,
     })

@@ -98,11 +98,11 @@ async fn announce_records(driver: &Driver, raft: &Node) {
 /// Lets the loops compute their deadlines again after a step of the calendar clock.
 async fn announce_clock_steps(driver: &Driver) {
     loop {
-        let date = clock::now();
+        let date = clock::cluster_now();
         let began = Instant::now();
         sleep(CLOCK_CHECK).await;
         let expected_ms = u128::from(date.0) + began.elapsed().as_millis();
-        if expected_ms.abs_diff(clock::now().0.into()) > CLOCK_CHECK.as_millis() {
+        if expected_ms.abs_diff(clock::cluster_now().0.into()) > CLOCK_CHECK.as_millis() {
             driver.wake(&[Topic::Unknown]);
         }
     }

@@ -74,7 +74,7 @@ fn may_report(state: &State, node: NodeId, id: &AgentId) -> bool {
 impl Meters {
     /// Takes over the counters that a node reports about its own agents.
     pub(in crate::leader) fn note(&self, state: &State, node: NodeId, counters: Vec<Counter>) {
-        let tomorrow = Day::of(clock::now()).0.saturating_add(1);
+        let tomorrow = Day::of(clock::cluster_now()).0.saturating_add(1);
         for Counter { agent, day, run, counts, lines } in counters {
             let Ok(agent) = agent.parse::<AgentId>() else { continue };
             // A late report completes a known run, even if the agent has moved on or is deleted.

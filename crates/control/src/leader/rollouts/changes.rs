@@ -36,7 +36,7 @@ fn changing(state: &State) -> BTreeMap<(FleetName, Timestamp), bool> {
 
 fn times(leader: &Leader, began: Instant) -> Times {
     Times {
-        now: clock::now(),
+        now: clock::cluster_now(),
         steady_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
         trial_ms: leader.timers.change_trial_ms,
         gather_ms: leader.timers.change_gather_ms,

@@ -162,7 +162,7 @@ impl Follower {
                 .filter(|task| task.state == TaskState::Running && task.attempt == Some(attempt))?;
             let node = state.nodes().get(&attempt.node);
             let epoch = node.filter(|it| it.status != NodeStatus::Fenced).map(|it| it.epoch);
-            Some(Standing { epoch, must_stop: task.must_stop(clock::now()) })
+            Some(Standing { epoch, must_stop: task.must_stop(clock::cluster_now()) })
         };
         self.leader.raft.read(read)
     }

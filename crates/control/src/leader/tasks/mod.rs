@@ -81,7 +81,7 @@ impl Budgets {
         let mut is_over = |budget: Budget, agent: Option<&AgentId>| -> bool {
             let (by_fleet, spending) = self.0.entry(fleet.clone()).or_insert_with(|| {
                 let spending: Spending =
-                    meters.ledger.spending(state, fleet, Day::of(clock::now()));
+                    meters.ledger.spending(state, fleet, Day::of(clock::cluster_now()));
                 (spending.of(None), spending)
             });
             budget.used(&agent.map_or(*by_fleet, |id| spending.of(Some(id)))) >= budget.limit
@@ -126,7 +126,7 @@ fn claim_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttem
     let hosts = availability(leader, state);
     let heirs = |task: &Task| heir_of(state, &leader.runtimes, task);
     let rules: u32 = leader.raft.rules();
-    let new = find_work(state, rules, clock::now(), turns.followed_tasks(), hosts, heirs)
+    let new = find_work(state, rules, clock::cluster_now(), turns.followed_tasks(), hosts, heirs)
         .into_iter()
         .filter(|(agent, start)| turns.begin(agent, start.task, true))
         .map(|(agent, start)| (agent, Some(start)));

@@ -110,7 +110,7 @@ fn time_to_next(state: &State) -> Duration {
     if state.count_all_open_tasks() > 0 {
         return POLL;
     }
-    let now = clock::now();
+    let now = clock::cluster_now();
     let times = state.schedules().values().filter_map(|it| it.next);
     times.map(|at| Duration::from_millis(at.0.saturating_sub(now.0))).fold(FULL_PASS, Duration::min)
 }
@@ -122,7 +122,7 @@ pub(in crate::leader) const RHYTHM: Rhythm =
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut next_check: Instant = Instant::now();
     loop {
-        let now = clock::now();
+        let now = clock::cluster_now();
         let (mut due, needs_sweep) = leader.raft.read(|state| {
             let due = state.schedules().values().filter_map(|it| fire(&leader, state, it, now));
             (due.take(FIRED_MAX).collect::<Vec<_>>(), state.needs_sweep(now))

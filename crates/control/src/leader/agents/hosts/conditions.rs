@@ -78,7 +78,7 @@ impl Observed {
             began.retain(|id, _| state.agent(id).is_some());
         }
         facts.previous = began.remove(&agent.id).filter(|(_, since)| *since >= agent.created);
-        let found = condition(state, agent, &facts, clock::now());
+        let found = condition(state, agent, &facts, clock::cluster_now());
         if let Some(since) = found
             .since
             .filter(|_| found.reason().is_found_by_leader() || found.since != facts.changed)

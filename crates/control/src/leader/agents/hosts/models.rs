@@ -126,7 +126,7 @@ impl Exchange<'_> {
     }
 
     fn routes(&self, state: &State) -> SetRoutesRequest {
-        let day = Day::of(clock::now());
+        let day = Day::of(clock::cluster_now());
         let mut by_fleet: BTreeMap<&FleetName, Vec<&AgentId>> = BTreeMap::new();
         state.placed_on(self.node()).for_each(|id| by_fleet.entry(&id.fleet).or_default().push(id));
         let fleets = by_fleet.into_iter().filter_map(|(name, agents)| {
@@ -149,7 +149,7 @@ impl Exchange<'_> {
             addressee: Some(self.addressee),
             run,
             version,
-            now_ms: clock::now().0,
+            now_ms: clock::cluster_now().0,
             purged_fleets: Vec::new(),
         };
         let answer = self.client.read_counters(request).await?.into_inner();
@@ -196,7 +196,7 @@ impl Exchange<'_> {
         }
         let index = *self.leader.raft.applied_index().borrow();
         // A new day begins with a new minute.
-        let basis = [index, self.leader.meters.version(), clock::now().0 / 60_000];
+        let basis = [index, self.leader.meters.version(), clock::cluster_now().0 / 60_000];
         if std::mem::replace(&mut self.basis, basis) == basis && self.sent.is_some() {
             return Ok(());
         }
@@ -228,7 +228,7 @@ pub(super) async fn run(
         sent: None,
         counts: false,
         basis: [0; 3],
-        began: clock::now(),
+        began: clock::cluster_now(),
     };
     let node = exchange.node();
     let knows_models = |state: &State| {

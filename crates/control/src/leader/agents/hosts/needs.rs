@@ -31,7 +31,7 @@ pub(super) fn track_starts(starting: &mut BTreeSet<AgentId>, observations: &[Obs
 impl Session {
     /// Returns the needs of those `agents` about which the leader knows more than the host.
     pub(super) fn needs(&self, state: &State, agents: &BTreeSet<AgentId>) -> Vec<StartNeed> {
-        let now = clock::now();
+        let now = clock::cluster_now();
         let need = |(id, work_since): (&AgentId, Option<Timestamp>)| {
             let agent = state.agent(id)?;
             let is_elsewhere = agent.placement.as_ref()?.home.is_some_and(|it| it != self.node);

@@ -258,7 +258,7 @@ impl Observed {
                 if observation.since_ms == 0 {
                     // Hosts of earlier releases do not date their reports.
                     observation.since_ms =
-                        since_ms(earlier.map(|it| &*it.1), &observation, clock::now());
+                        since_ms(earlier.map(|it| &*it.1), &observation, clock::cluster_now());
                 }
                 agents.insert(id, (node, observation.into()));
             }

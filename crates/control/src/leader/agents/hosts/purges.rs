@@ -34,7 +34,7 @@ impl Session {
                 node_id: self.node.0,
                 epoch: self.epoch.0,
             }),
-            now_ms: clock::now().0,
+            now_ms: clock::cluster_now().0,
             ..ReadCountersRequest::default()
         };
         let ReadCountersResponse { run, version, counters, .. } =

@@ -176,7 +176,7 @@ impl Attempt<'_> {
         let _ = usage::commit(self.leader).await;
         // A former leader must not complete a backup, because its successor removes the parts.
         raft.linearize().await.map_err(|_| "the leader has changed".to_owned())?;
-        let taken = clock::now();
+        let taken = clock::cluster_now();
         let state = raft.copy_state().await;
         let state = state.map_err(|error| format!("the leader cannot copy its state: {error}"))?;
         // The keys must open the copied state, and must match the recovery code beside them.
@@ -325,7 +325,8 @@ pub(super) async fn run(
     backups: &Backups,
     inventory: &mut Inventory,
 ) -> BackupRun {
-    let mut run = BackupRun { ticket: backups.revision, began: clock::now(), ..Default::default() };
+    let mut run =
+        BackupRun { ticket: backups.revision, began: clock::cluster_now(), ..Default::default() };
     let Some(repository) = open_repository(&leader.secrets.sealing, &backups.target) else {
         let problem: String = "the stored credentials do not open; set the target again".into();
         return BackupRun { ended: run.began, problem, ..run };
@@ -348,5 +349,10 @@ pub(super) async fn run(
     }
     let Upkeep { record, has_pruned, expected, .. } = attempt.upkeep;
     *inventory = Inventory { location: record.target.location, snapshots: expected };
-    BackupRun { ended: clock::now(), has_pruned, checks: Some(Box::new(record.checks)), ..run }
+    BackupRun {
+        ended: clock::cluster_now(),
+        has_pruned,
+        checks: Some(Box::new(record.checks)),
+        ..run
+    }
 }

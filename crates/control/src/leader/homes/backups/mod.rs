@@ -145,7 +145,7 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     // The revision of the cleared target for which the nodes have deleted their files.
     let mut dropped: Option<Revision> = None;
     loop {
-        let now = clock::now();
+        let now = clock::cluster_now();
         let Some(backups) = leader.raft.read(|state| state.backups().cloned()) else {
             duty.rest(Next::Change).await;
             continue;

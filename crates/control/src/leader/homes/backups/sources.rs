@@ -47,7 +47,7 @@ fn newest_on(worker: NodeId, found: &[Found]) -> Option<Point> {
         )?;
     Some(Point {
         name: if report.is_copy { "copy" } else { "home" }.into(),
-        at_ms: clock::now().0.saturating_sub(*age_ms),
+        at_ms: clock::cluster_now().0.saturating_sub(*age_ms),
         generation: report.generation,
         // A keeper knows the size before the agent's node has measured it.
         bytes: found.iter().map(|it| it.report.bytes).max()?,

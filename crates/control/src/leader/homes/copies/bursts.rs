@@ -32,7 +32,7 @@ pub(super) struct Burst {
 impl Burst {
     /// Notes the result of a choice of keepers, and forgets the agents that are no longer new.
     pub(super) fn note_choice(&mut self, state: &State, has_postponed: bool) {
-        let now: Timestamp = clock::now();
+        let now: Timestamp = clock::cluster_now();
         self.filled.retain(|id| state.agent(id).is_some_and(|agent| is_new(agent, now)));
         self.has_postponed = has_postponed;
     }
@@ -66,7 +66,7 @@ impl Inner {
 impl Copies {
     /// Ends the delay of an agent's first copy. Call this before a stopped agent's HOME gets files.
     pub fn expect_files(&self, agent: &Agent) {
-        if is_new(agent, clock::now()) {
+        if is_new(agent, clock::cluster_now()) {
             let burst: &mut Burst = &mut self.inner().burst;
             if burst.filled.insert(agent.id.clone()) && burst.has_postponed {
                 self.keeper_needed.notify_one();

@@ -39,7 +39,7 @@ impl Inner {
             found.iter().find(|it| it.node == node && !it.report.is_copy && is_last(it))?;
             let copies = found.into_iter().filter(|it| it.node != node && it.report.is_copy);
             let copy = copies.max_by_key(|it| (it.report.generation, u64::MAX - it.age_ms))?;
-            let deleted_ms = clock::now().0.saturating_sub(home.left.0);
+            let deleted_ms = clock::cluster_now().0.saturating_sub(home.left.0);
             let is_saved = is_last(&copy) && copy.report.r#final && copy.age_ms <= deleted_ms;
             (!is_saved).then_some((home, copy))
         })
@@ -97,7 +97,8 @@ impl Copies {
         let fetching = fetching.inspect(|(_, copy)| inner.call(copy.node)).count();
         // A report from before the latest deletion may lack that HOME or its copy.
         let latest = state.homes().filter(|home| home.node == from).map(|home| home.left).max();
-        let Some(since_ms) = latest.and_then(|left| clock::now().0.checked_sub(left.0)) else {
+        let Some(since_ms) = latest.and_then(|left| clock::cluster_now().0.checked_sub(left.0))
+        else {
             return fetching;
         };
         let since = Duration::from_millis(since_ms);

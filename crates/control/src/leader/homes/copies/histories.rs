@@ -67,7 +67,7 @@ impl Inner {
             return Vec::new();
         }
         let all = self.holders(state, id).flat_map(|node| self.states_on(state, node, id));
-        let mut wanted = retained(all, clock::now());
+        let mut wanted = retained(all, clock::cluster_now());
         wanted.retain(|it| !self.states_on(state, keeper, id).any(|own| is_same_state(own, it)));
         let from = |node: NodeId| {
             let has = |it: &mut &Point| self.states_on(state, node, id).any(|point| point == *it);
@@ -83,7 +83,8 @@ impl Inner {
         let has_own = |id: &&AgentId| {
             let others = || self.holders(state, id).filter(|other| *other != node);
             let elsewhere = || others().flat_map(|other| self.states_on(state, other, id));
-            let wanted = retained(elsewhere().chain(self.states_on(state, node, id)), clock::now());
+            let wanted =
+                retained(elsewhere().chain(self.states_on(state, node, id)), clock::cluster_now());
             wanted.iter().any(|it| !elsewhere().any(|other| is_same_state(other, it)))
         };
         let names = self.histories.get(&node).into_iter().flat_map(|it| it.states.keys());

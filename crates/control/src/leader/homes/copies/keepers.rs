@@ -385,7 +385,7 @@ impl Inner {
             state,
             secret,
             known: self,
-            now: clock::now(),
+            now: clock::cluster_now(),
             orders: BTreeMap::new(),
             with_orders: NodesByAgent::default(),
             chosen: BTreeMap::new(),

@@ -286,7 +286,7 @@ impl Copies {
         for mut report in reports {
             if report.is_copy && report.is_damaged {
                 // No rule allows a copy of this age, so only an operator can accept it.
-                report.age_ms = clock::now().0;
+                report.age_ms = clock::cluster_now().0;
                 report.r#final = false;
                 report.problem = fleet_proto::problems::DAMAGED_COPY.into();
             }
@@ -373,7 +373,7 @@ impl Copies {
 
     /// Returns what the scheduler must know to place these agents.
     pub fn known<'a>(&self, state: &State, agents: impl Iterator<Item = &'a AgentId>) -> Homes {
-        let (now, mut inner) = (clock::now(), self.inner());
+        let (now, mut inner) = (clock::cluster_now(), self.inner());
         let patient_since = Timestamp(now.0.saturating_sub(inner.timers.uncopied_wait_ms));
         let mut homes = Homes { is_complete: true, patient_since, ..Homes::default() };
         for node in state.nodes().values().filter(|node| node.status == NodeStatus::Active) {
@@ -468,7 +468,7 @@ impl Copies {
                 }
             }
         }
-        let now = clock::now();
+        let now = clock::cluster_now();
         let nodes = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
         let may_report_soon = |node: &fleet_core::Node| {
             !inner.hosts.contains_key(&node.id)

@@ -76,7 +76,7 @@ impl Copies {
         node: NodeId,
     ) -> Vec<((NodeId, Epoch), Setback)> {
         let inner = self.inner();
-        let now: Timestamp = clock::now();
+        let now: Timestamp = clock::cluster_now();
         let find = |agent: &Agent| {
             let own = state.nodes().get(&agent.placement.as_ref()?.node)?;
             let mut homes = inner.gaps(agent).into_iter();

@@ -78,7 +78,7 @@ impl Inner {
     /// Asks for reports on the HOMEs that are on their way, because an agent gets a keeper only
     /// after its HOME has arrived.
     pub(super) fn ask_for_arrivals(&mut self, state: &State) -> Arrivals {
-        let now: Timestamp = clock::now();
+        let now: Timestamp = clock::cluster_now();
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
         let mut arrivals = Arrivals::None;
         self.losses.clear();

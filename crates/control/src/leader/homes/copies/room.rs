@@ -161,8 +161,9 @@ impl Inner {
             it.report.generation == agent.generation.0 && self.is_witness(state, it.node, node)
         });
         // The copy is the last good state if the HOME is damaged, or behind that copy.
-        let is_behind =
-            || self.known_states(state, &agent.id, clock::now()).iter().any(|it| it.is_behind);
+        let is_behind = || {
+            self.known_states(state, &agent.id, clock::cluster_now()).iter().any(|it| it.is_behind)
+        };
         let is_sound_home = |it: &Found| !it.report.is_copy && !it.report.is_damaged;
         let home: Option<NodeId> = source(state, agent)
             .filter(|home| found.iter().any(|it| it.node == *home && is_sound_home(it)))

@@ -47,7 +47,7 @@ impl Setbacks {
     }
 
     pub(super) fn add(&mut self, agent: &AgentId, node: NodeId) {
-        if self.ways.add_setback(agent, node, clock::now()) {
+        if self.ways.add_setback(agent, node, clock::cluster_now()) {
             tracing::warn!(%agent, node.id = node.0, "a node does not keep up with a HOME");
         }
     }
@@ -106,7 +106,7 @@ impl Inner {
     /// Gives setbacks to the keepers that have lagged for too long.
     pub(super) fn note_setbacks(&mut self, state: &State) {
         let earlier = std::mem::take(&mut self.setbacks.lagging);
-        let now: Timestamp = clock::now();
+        let now: Timestamp = clock::cluster_now();
         self.setbacks.ways.expire(now);
         for (id, keeper) in &self.succession.chosen {
             let agent = state.agent(id).filter(|_| !self.setbacks.ways.is_late(id, *keeper, now));
@@ -151,12 +151,12 @@ impl Copies {
     /// Returns the worst objection to a node as the next node of an agent.
     pub fn rate(&self, state: &State, agent: &Agent, node: NodeId) -> Option<Objection> {
         let home: Option<NodeId> = self.home_of(state, agent);
-        self.inner().setbacks.ways.rate(state, agent, home, node, clock::now())
+        self.inner().setbacks.ways.rate(state, agent, home, node, clock::cluster_now())
     }
 
     /// Returns the nodes that an agent's HOME may not reach, the worst first.
     pub fn doubtful_nodes(&self, state: &State, agent: &Agent) -> Vec<NodeId> {
         let home: Option<NodeId> = self.home_of(state, agent);
-        self.inner().setbacks.ways.doubtful(state, agent, home, clock::now())
+        self.inner().setbacks.ways.doubtful(state, agent, home, clock::cluster_now())
     }
 }

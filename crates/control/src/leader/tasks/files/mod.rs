@@ -97,7 +97,7 @@ impl Source {
     /// # Errors
     /// When the result has expired, or when no HOME has ever had the result.
     pub fn of_result(task: &Task) -> Result<Self, Status> {
-        if task.is_result_expired(clock::now()) {
+        if task.is_result_expired(clock::cluster_now()) {
             return Err(gone(&subject(task), "has expired"));
         }
         Self::of_held_result(task)
@@ -250,7 +250,7 @@ pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("results of tasks", &[]
 /// Keeps expired results in their HOMEs while open tasks follow them. Never returns.
 pub(in crate::leader) async fn hold_results(leader: Leader, mut duty: Duty) {
     loop {
-        let now: Timestamp = clock::now();
+        let now: Timestamp = clock::cluster_now();
         let mut due: Vec<Source> = leader.raft.read(|state| {
             state
                 .tasks_with_successors()
