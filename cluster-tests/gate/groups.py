@@ -8,7 +8,7 @@ GROUPS: dict[str, str] = {
     "waiting": "tests that mostly wait, several at once",
     "gateways": "real gateways and tools, which keep the cores busy",
     "alone": "short leases, swap, busy processors and measurements, one at a time",
-    "checks": "fuzzing, licences, the index of apt, and the tests without root",
+    "checks": "fuzzing, licences, the index of apt, the tests without root, and the README in a fresh clone",
     "machines": "the packages on emulated machines",
 }
 

@@ -16,6 +16,8 @@ from typing import NamedTuple
 Place = tuple[str, ...]
 
 MACHINES: str = "cluster-tests/machines/"
+# The call of a script that also runs cluster tests. The quotes tell the call from the name of the file.
+FRESH_CLONE: str = f'"{MACHINES}test-fresh-clone"'
 MODULE: re.Pattern[str] = re.compile(r"(cluster-tests|crates/[^/]+)/tests/.*\.rs")
 PROGRAM: re.Pattern[str] = re.compile(r"cluster-tests/tests/main\.rs|crates/[^/]+/tests/([^/]+\.rs|[^/]+/main\.rs)")
 DECLARATION: re.Pattern[str] = re.compile(r'^(?:#\[path = "(.*)"\]\n)?(?:pub\S* )?mod (\w+);\n', re.MULTILINE)
@@ -188,10 +190,10 @@ class Sources:
         code: str = code_of("\n".join(inputs))
         files: list[str] = self.files_named(code, r'"[./]*([\w./-]+\.rs)"') if inputs else list(self.own)
         if runs_tests_of_crates(inputs):
-            files += [name for name in self.own if name.startswith("crates/")]
+            files += [name for name in self.own if name.startswith("crates/") or FRESH_CLONE in code]
         return inputs + (machines if MACHINES in code else []) + [f"{name}\n{self.own[name]}" for name in files]
 
 
 def runs_tests_of_crates(inputs: list[str]) -> bool:
     """Such a test depends on the sources of those tests, and on all pages, because those tests note none."""
-    return any("tools/test-without-root" in text for text in inputs)
+    return any("tools/test-without-root" in text or FRESH_CLONE in text for text in inputs)

@@ -36,5 +36,6 @@ script_tests! {
     slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
     slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",
     slow_plain_cargo_test_needs_no_root: "cluster-tests/tools/test-without-root",
+    slow_the_readme_works_in_a_fresh_clone: "cluster-tests/machines/test-fresh-clone",
     slow_the_fuzzer_finds_nothing: "fuzz/run --seconds 30",
 }
