@@ -42,7 +42,7 @@ install_tools_of_gate() {
   install_backup_servers
   install_litellm
   cluster-tests/tools/install-chat-servers
-  for tool in llama.cpp smollm2 wheels npm-cache whisper crabline; do cluster-tests/tools/install-model-tool $tool; done
+  for tool in llama.cpp smollm2 minilm wheels npm-cache whisper crabline; do cluster-tests/tools/install-model-tool $tool; done
   for tool in nanobot/0.3.5 openclaw/2026.9.5; do cluster-tests/gateways/contract $tool --install; done
   need etcd-server etcd
   need prometheus prometheus --no-install-recommends
