@@ -361,3 +361,24 @@ fn a_single_node_keeps_earlier_states() {
     cluster.ok(&["agent", "home", "restore", "f/a", &state]);
     assert_eq!(fs::read_to_string(note).unwrap(), "earlier\n");
 }
+
+#[test]
+fn a_restored_home_without_its_mark_fails_the_command_and_the_start() {
+    let cluster = Cluster::hosts(1).form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    cluster.ok(&["agent", "stop", "f/a"]);
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join(".fleet-erasures.json"), "{}").unwrap();
+    // No file can take the place of a folder.
+    fs::create_dir_all(folder.path().join(".fleet-restored/obstacle")).unwrap();
+    let import = cluster.cli(&["agent", "home", "import", "f/a", folder.path().to_str().unwrap()]);
+    let start = cluster.cli(&["agent", "start", "f/a"]);
+    for said in [import, start] {
+        assert!(said.code != 0 && said.err.contains("keeps the links"), "{said:?}");
+    }
+    let mark = cluster.folder(1, "fleets/f/a/.fleet-restored");
+    fs::remove_dir_all(&mark).unwrap();
+    cluster.ok(&["agent", "restart", "f/a"]);
+    assert!(mark.is_file());
+}

@@ -56,6 +56,7 @@ pub(crate) async fn download_home(
     let replace = move |cancelled| {
         let restic = Restic::new(request.repository.clone().unwrap_or_default(), cancelled)?;
         let homes = replacing.homes();
+        let mut marked: Result<(), Status> = Ok(());
         let replaced = replacing.once(request.replacement, || {
             let to = download(&agent);
             let fetched = fetch_home(&restic, &request, &agent, &to);
@@ -64,13 +65,13 @@ pub(crate) async fn download_home(
                 homes.reread(&agent);
                 homes.label_home(&agent, label).and(replaced).map_err(not_stored)
             });
-            let replaced = replaced.inspect(|_| mark_restored(&agent, label.uid));
+            let replaced = replaced.inspect(|_| marked = mark_restored(&agent, label.uid));
             clear(&to)?;
             replaced.map(Option::unwrap_or_default)
         })?;
-        Ok(DownloadHomeResponse { replaced })
+        Ok(marked.map(|()| DownloadHomeResponse { replaced }))
     };
-    in_background(replace).await.map_err(target_failed)
+    in_background(replace).await.map_err(target_failed)?
 }
 
 /// The HOMEs for which a restore of the cluster did more, or less, than download them.

@@ -5,8 +5,12 @@ use fleet_home::{HomeLabel, Skip, StoreError};
 use fleet_proto::host::Assignment;
 use fleet_supervision::Fault;
 use fleet_types::{AgentId, ExactVersion};
+use tonic::Status;
 
-use crate::homes::{restored::mark_restored, table::NodeHomes};
+use crate::homes::{
+    restored::{mark_before_start, mark_restored},
+    table::NodeHomes,
+};
 
 impl NodeHomes {
     /// Makes sure that a version of the runtime can use the agent's HOME. This blocks.
@@ -16,7 +20,7 @@ impl NodeHomes {
     /// the agent starts, because the version is newer or the HOME was imported.
     ///
     /// # Errors
-    /// If the HOME cannot be saved, or if an older version never used any state here.
+    /// If the HOME cannot be saved or marked, or if an older version never used any state here.
     pub(crate) fn fit_version(
         &self,
         agent: &AgentId,
@@ -29,7 +33,10 @@ impl NodeHomes {
         let unusable = |error: StoreError| {
             Refusal::new(Fault::Node, format!("its earlier HOME cannot be put back: {error}"))
         };
+        // A fault of the node would move the agent, and the next node knows of no missing mark.
+        let unmarked = |error: Status| Refusal::new(Fault::Lasting, error.message().to_owned());
         store.finish_restoring(label).map_err(unusable)?;
+        mark_before_start(agent, label.uid).map_err(unmarked)?;
         let Ok(version) = version.parse::<ExactVersion>() else { return Ok(false) };
         let Some(used) = store.version().filter(|used| *used != version) else {
             return Ok(store.is_unchecked());
@@ -48,7 +55,7 @@ impl NodeHomes {
         match store.restore_version(&version, label) {
             Ok(state) => {
                 self.reread(agent);
-                mark_restored(agent, label.uid);
+                mark_restored(agent, label.uid).map_err(unmarked)?;
                 let news = "the agent has the HOME back that it had with this version";
                 tracing::info!(%agent, %used, %version, state, "{news}");
                 Ok(false)

@@ -191,7 +191,7 @@ impl Host {
             homes.reread(&agent);
             let replaced = installed.map_err(|error| refused(&error))?.unwrap_or_default();
             homes.label_home(&agent, label).map_err(|error| refused(&error))?;
-            mark_restored(&agent, label.uid);
+            mark_restored(&agent, label.uid)?;
             Ok(replaced)
         };
         let once = move || replacing.once(replacement, || install(replacing.homes()));
@@ -259,7 +259,7 @@ impl Host {
             homes.reread(&agent);
             let imported = imported.map_err(|error| refused(&error))?;
             homes.label_home(&agent, label).map_err(|error| refused(&error))?;
-            mark_restored(&agent, label.uid);
+            mark_restored(&agent, label.uid)?;
             let (entries, replaced) = (imported.entries, imported.replaced.unwrap_or_default());
             Ok(ImportHomeResponse { replaced, entries })
         })
