@@ -118,4 +118,13 @@ fn a_phone_number_may_have_gaps_and_an_empty_export_warns() {
         }
     }
     assert!(warns == [true; 3] && wrong.is_empty(), "{warns:?} {wrong:#?}");
+
+    // Release 0.6.0 stored a block under the typed form.
+    let typed = "whatsapp_cloud:1 555-0403";
+    for id in [typed, "whatsapp_cloud:15550403"] {
+        let script = script.replace(r#"[^"]+"#, id);
+        fs::write(cluster.folder(1, "fleets").join("f/a/script"), script).unwrap();
+        let said = cluster.cli(&["conversation", "unblock", "f/a", typed]);
+        assert!(said.err.contains(&format!("refused: {id} ")), "{said:?}");
+    }
 }

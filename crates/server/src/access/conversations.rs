@@ -384,7 +384,14 @@ impl ConversationService for Agents {
         request: Request<v1::UnblockGuestRequest>,
     ) -> Answer<v1::UnblockGuestResponse> {
         let asked = request.get_ref();
-        let order = Order::Unblock { guest: parse_guest(&asked.guest)? };
+        let guest: String = parse_guest(&asked.guest)?;
+        // Release 0.6.0 stored a blocked phone number as it was typed.
+        if guest != asked.guest {
+            let order = Order::Unblock { guest: asked.guest.clone() };
+            let forward = |link, it| async { Client::new(link).unblock_guest(it).await };
+            self.ask_history(&asked.name, &request, order, empty, forward).await?;
+        }
+        let order = Order::Unblock { guest };
         let convert = |reply: Reply| Ok(v1::UnblockGuestResponse { linked_guests: reply.linked });
         let forward = |link, it| async { Client::new(link).unblock_guest(it).await };
         self.ask_history(&asked.name, &request, order, convert, forward).await
