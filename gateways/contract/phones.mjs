@@ -94,7 +94,8 @@ export class Twilio extends Caller {
     if (!hasToken) return twilioError(20003, 401);
     if (path === `/2010-04-01/Accounts/${account}/Messages.json`) return this.#accept(parameters);
     if (path !== `/2010-04-01/Accounts/${account}/IncomingPhoneNumbers.json`) return twilioError(20404, 404);
-    return [200, { incoming_phone_numbers: number.includes(parameters.PhoneNumber) ? [{ phone_number: number }] : [] }];
+    const entry = { phone_number: number, sms_url: `${this.url}#rc=5&rp=all` };
+    return [200, { incoming_phone_numbers: number.includes(parameters.PhoneNumber) ? [entry] : [] }];
   }
 
   /** @type {(message: Table) => Reply} */

@@ -70,6 +70,12 @@ Twilio's errors are put into words:
     - {failures: [-21608], say: Q2, report: {refused: 2, account_fault: ~trial}}
     - {say: Q3, read: A3, report: {account_fault: null}}
 
+another address at Twilio is named:
+  ends_unsettled: true
+  steps:
+    - {report: {connected: true, account_fault: null}}
+    - {start: {bot: {channels: {sms: {webhook: "https://other.test"}}}}, report: {connected: true, account_fault: ~webhook.*other.test}}
+
 "a wrong {key} at Twilio is named":
   for_each: [{key: token, value: wrong}, {key: number, value: "+1555"}]
   ends_unsettled: true

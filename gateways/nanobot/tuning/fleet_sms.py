@@ -111,6 +111,11 @@ def signatures(token: str, url: str, fields: list[tuple[str, str]]) -> list[str]
     return [base64.b64encode(it).decode() for it in digests]
 
 
+def plain_url(url: str) -> str:
+    """Drops the parts in which Twilio's address may differ from the bot's."""
+    return re.split("[?#]", url)[0].replace(":443/", "/")
+
+
 def parts_of(text: str) -> list[str]:
     # An emoji takes two characters of an SMS.
     wide = min(sum(it > "\uffff" for it in text), TEXT_CHARACTERS_MAX // 2)
@@ -176,7 +181,7 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         try:
             reply = await self.call("GET", "IncomingPhoneNumbers.json", params=wanted)
             # Twilio also lists the numbers that only contain the stated digits.
-            numbers = [it["phone_number"] for it in reply["incoming_phone_numbers"]]
+            numbers = {it["phone_number"]: it for it in reply["incoming_phone_numbers"]}
         except Exception as error:  # noqa: BLE001
             status = error.status if isinstance(error, TwilioError) else 0
             if status == 401 or is_final_status(status):
@@ -184,7 +189,19 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
             return Contact(f"Twilio does not answer: {services[SMS].name_of(error)}")
         if self.config.number not in numbers:
             return Contact(f"the account at Twilio lacks the number {self.config.number}", True)
+        self.check_address(numbers[self.config.number].get("sms_url"))
         return Contact()
+
+    def check_address(self, entered: object) -> None:
+        """Fails no login, because the owner enters the address after the first apply."""
+        own: str = self.config.webhook_url
+        # The entered address may hold a password, so the words lack it.
+        fault: str = f"the number's webhook at Twilio is not {own}"
+        # Another carrier may name no address.
+        if isinstance(entered, str) and plain_url(entered) != plain_url(own):
+            books[SMS].note_fault(fault)
+        elif books[SMS].account_fault() == fault:
+            books[SMS].fault = ("", 0)
 
     async def start(self) -> None:
         self._running = True
