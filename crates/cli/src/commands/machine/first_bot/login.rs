@@ -75,9 +75,9 @@ pub fn needed_options(args: &Setup) -> [(&'static str, bool); 4] {
     ]
 }
 
-/// Returns the URL that a service calls.
-fn webhook(domain: Option<&str>, id: &AgentId, channel: Channel) -> String {
-    format!("https://{}/a/{id}/{}", domain.unwrap_or("YOUR-DOMAIN"), channel.name())
+/// Returns the URL that a service calls. Only the ways with webhooks have a domain.
+fn webhook(domain: Option<&str>, id: &AgentId, channel: Channel) -> Option<String> {
+    Some(format!("https://{}/a/{id}/{}", domain?, channel.name()))
 }
 
 /// Returns the manifest of a Slack app, as one line of JSON. Without a URL, the app has a socket.
@@ -143,7 +143,7 @@ impl Way {
         };
         match self {
             Self::SlackWebhooks => {
-                slack(Some(webhook(domain, id, Channel::Slack)), "copy the Signing Secret.")
+                slack(webhook(domain, id, Channel::Slack), "copy the Signing Secret.")
             }
             Self::SlackSocket => slack(
                 None,
@@ -172,7 +172,7 @@ impl Way {
 
     /// Returns the steps that the service allows only once the bot runs.
     pub fn last_steps(self, id: &AgentId, domain: Option<&str>) -> String {
-        let url = webhook(domain, id, self.channel());
+        let url: String = webhook(domain, id, self.channel()).unwrap_or_default();
         match self {
             Self::SlackSocket => "write to the app in Slack, in its tab Messages".into(),
             Self::Discord => "write to the bot in Discord, once you share a server with it".into(),
