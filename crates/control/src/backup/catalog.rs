@@ -47,7 +47,7 @@ impl Entry {
     /// Returns the state in the form that nodes use.
     pub fn state(&self) -> Point {
         let Self { uid, generation, time_ms, bytes, .. } = *self;
-        Point { name: String::new(), uid, generation, at_ms: time_ms, bytes }
+        Point { name: String::new(), uid, generation, at_ms: time_ms, bytes, is_replaced: false }
     }
 }
 

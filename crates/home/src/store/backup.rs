@@ -32,7 +32,14 @@ impl HomeStore {
         let bytes: u64 = fold(&new)?;
         std::fs::rename(new, to).at(to)?;
         let CopyLabel { uid, generation, synced, .. } = copy;
-        Ok(Point { name: "copy".into(), at_ms: to_ms(synced), generation, bytes, uid })
+        Ok(Point {
+            name: "copy".into(),
+            at_ms: to_ms(synced),
+            generation,
+            bytes,
+            uid,
+            is_replaced: false,
+        })
     }
 
     /// Makes `directory` the HOME of an agent that does not run here.

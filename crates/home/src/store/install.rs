@@ -52,6 +52,14 @@ impl HomeStore {
         Ok(replaced.or(left.map(|point| point.name)))
     }
 
+    /// Like [`Self::install`], for a state that does not follow from the replaced HOME.
+    pub fn restore(&self, state: &str, label: HomeLabel) -> Result<Option<String>, StoreError> {
+        let replaced: Option<String> = self.install(state, label)?;
+        // The fetch of another node's state has made the point, just as a move does.
+        replaced.iter().try_for_each(|name| Work::start(self)?.mark_replaced(name))?;
+        Ok(replaced)
+    }
+
     /// Gives the HOME of an earlier agent of this name to the agent with `label`.
     pub fn inherit(&self, label: HomeLabel) -> Result<(), StoreError> {
         let mut work = Work::start(self)?;
@@ -105,6 +113,7 @@ impl Work {
             fs::create_dir_all(fleet).at(fleet)?;
         }
         let replaced = self.leave_home()?;
+        replaced.iter().try_for_each(|name| self.mark_replaced(name))?;
         self.store.write_home_file(label, Origin::new_line(self.store.cluster, continues))?;
         self.rename(directory, &home)?;
         if !self.path("copy").exists() {
@@ -128,7 +137,7 @@ impl Work {
         let HomeLabel { uid, generation } =
             label.unwrap_or(HomeLabel { uid: owner, generation: 0 });
         let at_ms = to_ms(SystemTime::now());
-        let label = PointLabel { uid, generation, at_ms, bytes: 0, base: 0, digest: None };
+        let label = PointLabel { uid, generation, at_ms, ..PointLabel::default() };
         let name = self.leave(&home, &label)?;
         self.delete("home.json")?;
         Ok(Some(name))
@@ -145,6 +154,7 @@ impl Work {
                 bytes,
                 base,
                 digest: copy.digest,
+                is_replaced: false,
             };
             self.leave(&self.path("copy"), &label)?;
         }

@@ -108,7 +108,7 @@ impl CopyLabel {
 }
 
 /// Describes a point.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PointLabel {
     pub(super) uid: u32,
     pub(super) generation: u64,
@@ -122,6 +122,9 @@ pub(super) struct PointLabel {
     /// Digest of the sound files; none if the point comes from no copy with a digest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) digest: Option<u64>,
+    /// True for a HOME that a restore or an import has replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_replaced: bool,
 }
 
 /// Reads a label. Returns none if it does not exist or is not valid.

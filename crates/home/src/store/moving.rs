@@ -88,14 +88,15 @@ impl PointReceiver {
 
     /// Adds the point. Fails if the last message had no `end`.
     pub fn finish(mut self) -> Result<(), StoreError> {
-        let Point { name, at_ms, generation, bytes, uid } = self.point;
+        let Point { name, at_ms, generation, bytes, uid, is_replaced } = self.point;
         let (series, seconds) =
             parse_name(&name).ok_or(StoreError::NoState { state: name.clone() })?;
         if !self.is_complete {
             return Err(StoreError::Incomplete);
         }
         self.writer.sync()?;
-        let label = PointLabel { uid, generation, at_ms, bytes, base: 0, digest: self.digest };
+        let label =
+            PointLabel { uid, generation, at_ms, bytes, base: 0, digest: self.digest, is_replaced };
         let made = UNIX_EPOCH + Duration::from_secs(seconds.into());
         self.work.add_point(series.prefix, &self.directory, &label, made)?;
         self.work.keep_newest(series.prefix, series.count)?;

@@ -75,8 +75,14 @@ impl HomeStore {
                     work.read_home(&source, freezer)?
                 }
             };
-            let label =
-                PointLabel { uid, generation, at_ms: to_ms(now), bytes, base, digest: None };
+            let label = PointLabel {
+                uid,
+                generation,
+                at_ms: to_ms(now),
+                bytes,
+                base,
+                ..PointLabel::default()
+            };
             let name = work.add_point(series.prefix, &directory, &label, now)?;
             work.keep_newest(series.prefix, series.count)?;
             made = Some((self.state_path(&name), bytes));

@@ -38,6 +38,7 @@ impl HomeStore {
             generation: label.generation,
             bytes: label.bytes,
             uid: label.uid,
+            is_replaced: false,
         }));
         points.extend(self.home_point());
         points.sort_by_key(|point| std::cmp::Reverse(point.at_ms));
@@ -48,7 +49,7 @@ impl HomeStore {
         self.home.exists().then(|| {
             let (uid, generation) = self.home_label().map_or((0, 0), |it| (it.uid, it.generation));
             let at_ms = to_ms(SystemTime::now());
-            Point { name: "home".into(), at_ms, generation, bytes: 0, uid }
+            Point { name: "home".into(), at_ms, generation, uid, ..Point::default() }
         })
     }
 
@@ -64,8 +65,9 @@ impl HomeStore {
     /// Lists the points in the order of their names, without the HOME and the copy.
     pub fn made_points(&self) -> Vec<Point> {
         let points = self.point_names().into_iter().filter_map(|name| {
-            let PointLabel { uid, generation, at_ms, bytes, .. } = self.point_label(&name)?;
-            Some(Point { name, at_ms, generation, bytes, uid })
+            let PointLabel { uid, generation, at_ms, bytes, is_replaced, .. } =
+                self.point_label(&name)?;
+            Some(Point { name, at_ms, generation, bytes, uid, is_replaced })
         });
         points.collect()
     }
@@ -180,8 +182,15 @@ impl Work {
     ) -> Result<(), StoreError> {
         let CopyLabel { uid, generation, base, bytes, synced, .. } = *copy;
         let new = self.link(&self.path("copy"), &Skip::default())?;
-        let label =
-            PointLabel { uid, generation, at_ms: to_ms(synced), bytes, base, digest: copy.digest };
+        let label = PointLabel {
+            uid,
+            generation,
+            at_ms: to_ms(synced),
+            bytes,
+            base,
+            digest: copy.digest,
+            is_replaced: false,
+        };
         self.add_point(prefix, &new, &label, now).map(drop)
     }
 
@@ -215,10 +224,23 @@ impl Work {
         Ok(name)
     }
 
+    /// Replaced HOMEs have their own `count`, because no later state has their files.
     pub(super) fn keep_newest(&mut self, prefix: &str, count: usize) -> Result<(), StoreError> {
-        let points = self.series(prefix);
-        let excess = points.len().saturating_sub(count);
-        points.iter().take(excess).try_for_each(|(_, name)| self.delete_point(name))
+        let names = self.series(prefix).into_iter().map(|(_, name)| name);
+        let (replaced, others): (Vec<String>, Vec<String>) =
+            names.partition(|name| self.store.point_label(name).is_some_and(|it| it.is_replaced));
+        for names in [replaced, others] {
+            let excess: usize = names.len().saturating_sub(count);
+            names.iter().take(excess).try_for_each(|name| self.delete_point(name))?;
+        }
+        Ok(())
+    }
+
+    /// Notes that a point has a HOME which another state has replaced.
+    pub(super) fn mark_replaced(&self, name: &str) -> Result<(), StoreError> {
+        let Some(label) = self.store.point_label(name) else { return Ok(()) };
+        let path: PathBuf = self.path("points").join(format!("{name}.json"));
+        Ok(labels::write(&path, &PointLabel { is_replaced: true, ..label }).at(&path)?)
     }
 
     /// Deletes the points with a prefix for which `is_old` holds.

@@ -11,7 +11,7 @@ use fleet_types::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Series {
     pub(super) prefix: &'static str,
-    /// Number of points that a node retains.
+    /// Number of points that a node retains. Replaced HOMEs count apart.
     pub(super) count: usize,
 }
 
@@ -51,7 +51,8 @@ pub fn retained<'a>(points: impl Iterator<Item = &'a Point>, now: Timestamp) -> 
         for ((series, seconds), point) in of_kind {
             let age = Duration::from_secs((now.0 / 1_000).saturating_sub((*seconds).into()));
             let is_new = !retained[first..].iter().any(|known| is_same_state(known, point));
-            let has_room = retained.len() - first < series.count;
+            let alike = retained[first..].iter().filter(|it| it.is_replaced == point.is_replaced);
+            let has_room = alike.count() < series.count;
             if is_new && has_room && (*series != LEFT || age <= LEFT_TIME) {
                 retained.push(point);
             }

@@ -71,8 +71,7 @@ impl HomeStore {
         // The agent changes its files in place, so the point needs files of its own.
         work.give(&new, owner)?;
         let now = SystemTime::now();
-        let label =
-            PointLabel { uid, generation, at_ms: to_ms(now), bytes: 0, base: 0, digest: None };
+        let label = PointLabel { uid, generation, at_ms: to_ms(now), ..PointLabel::default() };
         // A start that fails is tried again, and makes the same point each time.
         let points = self.path("points");
         let version = self.version();

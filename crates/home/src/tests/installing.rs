@@ -25,6 +25,35 @@ fn an_installed_copy_is_the_home() {
 }
 
 #[test]
+fn a_replaced_home_outlasts_any_number_of_moves() {
+    let mut fixture = Fixture::new();
+    fixture.write("file", "of the backup");
+    let store = fixture.store.clone();
+    fs::create_dir_all(store.home()).unwrap();
+    fs::write(store.home().join("file"), "precious").unwrap();
+    store.label_home(fixture.label(1)).unwrap();
+    fixture.sync();
+    let replaced = store.restore("copy", fixture.label(2)).unwrap().unwrap();
+    for generation in 3..16 {
+        store.leave_all().unwrap();
+        fs::create_dir_all(store.home()).unwrap();
+        fs::write(store.home().join("file"), "moved").unwrap();
+        store.label_home(fixture.label(generation)).unwrap();
+    }
+    let mut made = store.made_points();
+    // States of the same millisecond would count as one.
+    made.iter_mut().for_each(|it| it.at_ms = it.generation);
+    let wanted = crate::retained(made.iter(), fleet_types::Timestamp(0));
+    assert!(wanted.len() == 11 && wanted.iter().any(|it| it.name == replaced), "{wanted:?}");
+    store.update_points(SystemTime::now()).unwrap();
+    assert_eq!(store.made_points().len(), 11);
+    let label = fs::read_to_string(store.path("points").join(format!("{replaced}.json")));
+    assert!(label.unwrap().ends_with(r#","bytes":0,"base":0,"is_replaced":true}"#));
+    store.install(&replaced, fixture.label(16)).unwrap();
+    assert_eq!(fs::read(store.home().join("file")).unwrap(), b"precious");
+}
+
+#[test]
 fn the_replaced_home_becomes_a_point() {
     let mut fixture = Fixture::new();
     fixture.write("file", "new");

@@ -186,7 +186,7 @@ impl Host {
             let label = HomeLabel { uid: request.uid, generation: request.generation };
             let installed = match request.is_upload {
                 true => homes.of(&agent).install_upload(replacement, label),
-                false => homes.of(&agent).install(state, label),
+                false => homes.of(&agent).restore(state, label),
             };
             homes.reread(&agent);
             let replaced = installed.map_err(|error| refused(&error))?.unwrap_or_default();

@@ -1651,6 +1651,9 @@ pub struct Point {
     /// Unix user id of the agent.
     #[prost(uint32, tag = "5")]
     pub uid: u32,
+    /// True for a HOME that a restore or an import has replaced. Later moves do not push it out.
+    #[prost(bool, tag = "6")]
+    pub is_replaced: bool,
 }
 impl ::prost::Name for Point {
     const NAME: &'static str = "Point";

@@ -52,6 +52,7 @@ fn newest_on(worker: NodeId, found: &[Found]) -> Option<Point> {
         // A keeper knows the size before the agent's node has measured it.
         bytes: found.iter().map(|it| it.report.bytes).max()?,
         uid: report.uid,
+        is_replaced: false,
     })
 }
 
