@@ -68,6 +68,7 @@ Exit codes:
 - 5: refused in the present state of the cluster
 - 6: something is wrong (only `status`, `doctor`, and a `restore` that lacks HOMEs)
 - 7: the result did not come in time
+- 130: interrupted; the cluster may go on with what it has begun
 
 `plan` exits with 0 when nothing would change, with 1 when something would, and with 2 or more when it failed.";
 
