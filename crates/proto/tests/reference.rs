@@ -18,6 +18,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/host/src/access",
     "crates/host/src/backup",
     "crates/host/src/host/points.rs",
+    "crates/host/src/homes/restored.rs",
     "crates/server/src/access",
     "crates/api/src",
     "crates/manifest/src/apply",
