@@ -7,15 +7,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
-    time::Duration,
 };
 
 use fleet_runtime::clock::TOLERANCE_MS;
 use fleet_types::{NodeId, Timestamp};
-use tokio::time::Instant;
 
-/// Age up to which an answer tells the time of a follower.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(5);
+/// Age up to which an answer tells the time of a follower, in milliseconds.
+const ANSWER_AGE_MAX_MS: u64 = 5_000;
 
 /// A majority of the voters whose calendars agree.
 pub struct Agreement {
@@ -25,36 +23,42 @@ pub struct Agreement {
     pub is_own: bool,
 }
 
-/// The latest time that each follower has told.
+/// The latest time that each follower has told, with the time since this machine's boot at that
+/// moment. That clock also counts sleep, after which the answers are too old.
 #[derive(Default)]
 pub(crate) struct Clocks {
-    told: Mutex<BTreeMap<NodeId, (Timestamp, Instant)>>,
+    told: Mutex<BTreeMap<NodeId, (Timestamp, u64)>>,
 }
 
 impl Clocks {
-    fn told(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Timestamp, Instant)>> {
+    fn told(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Timestamp, u64)>> {
         self.told.lock().expect("no holder panics")
     }
 
     /// Notes the time in an answer. A follower of a release before 0.7.0 tells 0.
-    pub(crate) fn note(&self, follower: u64, time_ms: u64) {
+    pub(crate) fn note(&self, follower: u64, time_ms: u64, boot_ms: u64) {
         if time_ms > 0 {
-            self.told().insert(NodeId(follower), (Timestamp(time_ms), Instant::now()));
+            self.told().insert(NodeId(follower), (Timestamp(time_ms), boot_ms));
         }
     }
 
     /// Returns the present times of the `voters` that have answered lately.
-    fn present_times(&self, voters: &BTreeSet<NodeId>) -> Vec<Timestamp> {
-        let run_on = |(_, (time, at)): (&NodeId, &(Timestamp, Instant))| {
-            let age: Duration = Some(at.elapsed()).filter(|age| *age <= ANSWER_AGE_MAX)?;
-            Some(time.plus_ms(u64::try_from(age.as_millis()).ok()?))
+    fn present_times(&self, voters: &BTreeSet<NodeId>, boot_ms: u64) -> Vec<Timestamp> {
+        let run_on = |(_, (time, at_ms)): (&NodeId, &(Timestamp, u64))| {
+            let age_ms: u64 = boot_ms.saturating_sub(*at_ms);
+            (age_ms <= ANSWER_AGE_MAX_MS).then(|| time.plus_ms(age_ms))
         };
         self.told().iter().filter(|(node, _)| voters.contains(node)).filter_map(run_on).collect()
     }
 
     /// Returns the time of most `voters`, if this leader's calendar shows `own`.
-    pub(crate) fn agreement(&self, own: Timestamp, voters: &BTreeSet<NodeId>) -> Option<Agreement> {
-        let mut times: Vec<Timestamp> = self.present_times(voters);
+    pub(crate) fn agreement(
+        &self,
+        own: Timestamp,
+        boot_ms: u64,
+        voters: &BTreeSet<NodeId>,
+    ) -> Option<Agreement> {
+        let mut times: Vec<Timestamp> = self.present_times(voters, boot_ms);
         times.insert(0, own);
         let has_majority = |middle: &Timestamp| {
             let near = times.iter().filter(|it| it.0.abs_diff(middle.0) <= TOLERANCE_MS);
@@ -73,13 +77,22 @@ mod tests {
 
     fn agreed_ahead_ms(voters: u64, ahead_ms: &[u64]) -> Option<u64> {
         let clocks = Clocks::default();
-        (2..).zip(ahead_ms).for_each(|(follower, ahead)| clocks.note(follower, OWN_MS + ahead));
-        let agreement = clocks.agreement(Timestamp(OWN_MS), &(1..=voters).map(NodeId).collect())?;
+        (2..).zip(ahead_ms).for_each(|(follower, ahead)| clocks.note(follower, OWN_MS + ahead, 0));
+        let agreement =
+            clocks.agreement(Timestamp(OWN_MS), 0, &(1..=voters).map(NodeId).collect())?;
         Some(agreement.time.0 - OWN_MS)
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_a_majority_of_voters_that_agree_sets_the_time() {
+    #[test]
+    fn answers_from_before_a_sleep_tell_no_time() {
+        let clocks = Clocks::default();
+        (2..=3).for_each(|follower| clocks.note(follower, OWN_MS, 0));
+        let voters = (1..=3).map(NodeId).collect();
+        assert!(clocks.agreement(Timestamp(OWN_MS + 60_000), 60_000, &voters).is_none());
+    }
+
+    #[test]
+    fn only_a_majority_of_voters_that_agree_sets_the_time() {
         assert_eq!(agreed_ahead_ms(1, &[]), Some(0));
         assert_eq!(agreed_ahead_ms(3, &[60_000, 62_000]), Some(60_000));
         assert_eq!(agreed_ahead_ms(5, &[60_000, 0, 62_000, 61_000]), Some(60_000));

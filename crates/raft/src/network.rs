@@ -16,7 +16,7 @@ use fleet_proto::{
     },
 };
 use fleet_runtime::clock;
-use fleet_types::{NodeId, limits};
+use fleet_types::{NodeId, Timestamp, limits};
 use futures::{Stream, StreamExt, stream};
 use openraft::{
     OptionalSend,
@@ -199,7 +199,10 @@ impl Peer {
             note_removal(&self.removed, &status);
             unreachable(&status)
         })?;
-        self.clocks.note(self.target, answer.time_ms);
+        self.clocks.note(self.target, answer.time_ms, clock::boot_ms());
+        if answer.agreed_time_ms > 0 && clock::agreed().is_none() {
+            clock::set_agreed(Some(Timestamp(answer.agreed_time_ms)));
+        }
         self.digests.note(NodeId(self.target), answer.digest.take());
         let result = get_appended(answer)?;
         // A follower ends the stream after a refusal.

@@ -399,7 +399,7 @@ impl Node {
 
     /// Returns the time on which the calendars of most voters agree. Only the leader knows it.
     pub fn agreeing_clocks(&self) -> Option<Agreement> {
-        self.inner.clocks.agreement(clock::now(), &self.status().voters)
+        self.inner.clocks.agreement(clock::now(), clock::boot_ms(), &self.status().voters)
     }
 
     /// Makes this voter stand only after the others have elected nobody, or as usual again. It

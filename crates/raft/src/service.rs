@@ -112,7 +112,13 @@ fn put_appended(
         Err(AppendError::HigherVote(v)) => appended::Result::HigherVote(put_vote(&v)),
     };
     let digest = inner.digests.own.lock().clone();
-    wire::AppendEntriesResponse { result: Some(result), time_ms: clock::now().0, digest }
+    let agreed_time_ms: u64 = clock::agreed().map_or(0, |time| time.0);
+    wire::AppendEntriesResponse {
+        result: Some(result),
+        time_ms: clock::now().0,
+        digest,
+        agreed_time_ms,
+    }
 }
 
 /// Returns the leader that has asked a candidate for `term` to take over, if any has.

@@ -40,6 +40,9 @@ pub struct AppendEntriesResponse {
     /// The follower's latest digest. Absent before release 0.7.0, and after a snapshot has arrived.
     #[prost(message, optional, tag = "5")]
     pub digest: ::core::option::Option<StateDigest>,
+    /// The `agreed_time_ms` that the follower knows, for a leader that has just restarted; 0 for none.
+    #[prost(uint64, tag = "6")]
+    pub agreed_time_ms: u64,
     /// Outcome of the request.
     #[prost(oneof = "append_entries_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_entries_response::Result>,

@@ -107,6 +107,18 @@ impl Scene {
         }
     }
 
+    /// Takes [`Scene::cut_link`] back.
+    pub fn mend_link(&self, one: usize, other: usize) {
+        for port in PORTS {
+            for (from, to) in [(one, other), (other, one)] {
+                self.stage
+                    .world
+                    .switch
+                    .unblock(self.node(from).node, address(self.node(to), *port));
+            }
+        }
+    }
+
     /// Lets no entry of the log reach a voter. The voter's own calls still work.
     pub fn stall_log(&self, number: usize) {
         (1..=self.stage.nodes.len()).for_each(|other| self.block(other, number, Port::Peer));

@@ -150,6 +150,25 @@ fn the_time_runs_on_while_the_two_remaining_voters_disagree() {
 }
 
 #[test]
+fn a_voter_that_boots_with_a_wrong_clock_gets_the_time_from_its_follower() {
+    Scene::play(3, 0, |scene| async move {
+        let [wrong, sound, lost] = roles(&scene).await;
+        let before = create_fleet(&scene, wrong, "before").await.unwrap();
+        // Only the voter that boots has the last entry, so it must lead afterwards.
+        scene.cut_link(wrong, sound);
+        create_fleet(&scene, wrong, "last").await.unwrap();
+        scene.cut_off(&[lost]);
+        scene.set_calendar_ahead(wrong, TWO_DAYS);
+        scene.restart(wrong).await;
+        scene.mend_link(wrong, sound);
+        sleep(SECOND * 20).await;
+        assert_eq!(scene.leader(sound).await, wrong);
+        let during = create_fleet(&scene, wrong, "during").await.unwrap();
+        assert!(during < before + 120, "{during} after {before}");
+    });
+}
+
+#[test]
 fn a_leader_stays_if_all_clocks_jump_together() {
     Scene::play(3, 0, |scene| async move {
         let [leader, ..] = roles(&scene).await;
