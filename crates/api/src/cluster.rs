@@ -103,7 +103,7 @@ impl Api {
         let mut unreachable = self.observed.unreachable();
         let unstable = self.leases.machines.unstable();
         let links = self.links.findings();
-        let now = clock::now();
+        let now = clock::cluster_now();
         // Nodes that do not renew their lease soon count as lost, or are held, so do not report
         // them as unreachable.
         let not_renewing = self.not_renewing(state);
@@ -152,12 +152,7 @@ impl Api {
             )
             .chain(problems::of_entries(state, &self.meters.problems()))
             .chain(clock_problems::of_missing_backup(state, &links, own, led_ms, now))
-            .chain(
-                state
-                    .backups()
-                    .into_iter()
-                    .flat_map(|it| problems::of_target(it, clock::cluster_now())),
-            )
+            .chain(state.backups().into_iter().flat_map(|it| problems::of_target(it, now)))
             .collect()
     }
 

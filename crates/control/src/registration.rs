@@ -325,6 +325,11 @@ impl RegistrationService for Service {
         let key = fleet_core::Request { id, fingerprint: node.0 };
         let leads = self.voter.as_ref().is_some_and(|it| it.raft.status().is_leader);
         let proposer = self.proposer.as_ref().filter(|_| leads).ok_or_else(|| self.not_leader())?;
+        // The date of a step tells `status` whether the cluster's time has made that step, too.
+        let agreement = self.voter.as_ref().and_then(|it| it.raft.agreeing_clocks());
+        if let Some(agreement) = agreement.filter(|it| it.is_own) {
+            clock::set_agreed(Some(agreement.time));
+        }
         let record = Operation::RecordNews(RecordNews { node, news });
         // Voters of an earlier release cannot read the event, and a late event would mislead.
         if proposer.allows(&record) {

@@ -52,7 +52,7 @@ fn cluster_age_ms(state: &State, leader: NodeId, created: Timestamp, now: Timest
 }
 
 /// Warns of a missing backup, if each clock that may be right agrees. The `leader` has led for
-/// `led_ms`, and its own clock shows `now`.
+/// `led_ms`, and the cluster's time is `now`.
 pub(crate) fn of_missing_backup(
     state: &State,
     found: &Findings,
@@ -61,7 +61,9 @@ pub(crate) fn of_missing_backup(
     now: Timestamp,
 ) -> Option<Problem> {
     let cluster = state.cluster()?;
-    let own_ms: i64 = found.clocks_ahead_ms.get(&leader).copied().unwrap_or(0);
+    // Only without a majority can `now` be the time of the leader's wrong clock.
+    let own: Option<&i64> = found.clocks_ahead_ms.get(&leader).filter(|_| found.is_time_disputed);
+    let own_ms: i64 = own.copied().unwrap_or(0);
     let by_clock = |ahead_ms: i64| {
         let time = Timestamp(now.0.saturating_add_signed(ahead_ms.saturating_sub(own_ms)));
         // The steps explain only the leader's own clock.

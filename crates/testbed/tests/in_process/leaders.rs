@@ -104,9 +104,10 @@ fn a_leader_whose_clock_jumps_dates_by_the_others_and_hands_over() {
     Scene::play(3, 0, |scene| async move {
         let [wrong, sound, _] = roles(&scene).await;
         let before = create_fleet(&scene, sound, "before").await.unwrap();
-        scene.set_calendar_ahead(wrong, TWO_DAYS);
+        scene.set_calendar_ahead(wrong, TWO_DAYS * 15);
         let during = create_fleet(&scene, wrong, "during").await.unwrap();
         assert!(during < before + 60, "{during} after {before}");
+        assert!(!has_problem(&scene, wrong, "BACKUP_OLD").await);
         sleep(SECOND * 70).await;
         assert_ne!(scene.leader(sound).await, wrong);
         assert!(create_fleet(&scene, sound, "after").await.unwrap() < before + 120);

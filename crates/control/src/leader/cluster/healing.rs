@@ -235,7 +235,7 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
             duty.fail(error);
         }
         if let Some(unfit) = pass.handover.filter(|_| leader.observed.remedies.begin_handover()) {
-            tracing::warn!("this leader is sick or badly connected, so another voter takes over");
+            tracing::warn!("another voter takes over, whose health, links or clock are better");
             duty.wait(leader.raft.transfer_leadership_avoiding(&unfit, HANDOVER_MAX)).await;
         }
     }
