@@ -89,6 +89,18 @@ fn an_agent_that_fails_after_a_move_goes_on_elsewhere_and_status_names_the_node(
 }
 
 #[test]
+fn the_keeper_learns_which_home_a_restore_has_replaced() {
+    let cluster = Cluster::formed(2, CALM);
+    let (_, keeper) = create_copied(&cluster, "exec sleep infinity");
+    cluster.ok(&["agent", "home", "restore", "f/a", &format!("n{keeper}/copy")]);
+    until(60, "a marked state on the keeper", || {
+        let labels = fs::read_dir(cluster.folder(keeper, "fleets/.homes/f/a/points")).ok()?;
+        let mut labels = labels.flatten().filter_map(|it| fs::read_to_string(it.path()).ok());
+        labels.find(|label| label.contains(r#""is_replaced":true"#))
+    });
+}
+
+#[test]
 fn no_restore_move_or_failover_takes_a_damaged_copy_unasked() {
     let mut cluster = Cluster::formed(3, "default");
     let (_, keeper) = create_copied(&cluster, "exec sleep infinity");

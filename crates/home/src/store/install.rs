@@ -55,8 +55,9 @@ impl HomeStore {
     /// Like [`Self::install`], for a state that does not follow from the replaced HOME.
     pub fn restore(&self, state: &str, label: HomeLabel) -> Result<Option<String>, StoreError> {
         let replaced: Option<String> = self.install(state, label)?;
-        // The fetch of another node's state has made the point, just as a move does.
-        replaced.iter().try_for_each(|name| Work::start(self)?.mark_replaced(name))?;
+        // The fetch of another node's state has made the point, just as a move does. A full disk
+        // may refuse the mark, but the caller must still learn that the HOME is replaced.
+        let _ = replaced.iter().try_for_each(|name| Work::start(self)?.mark_replaced(name));
         Ok(replaced)
     }
 

@@ -56,7 +56,6 @@ pub(crate) async fn download_home(
     let replace = move |cancelled| {
         let restic = Restic::new(request.repository.clone().unwrap_or_default(), cancelled)?;
         let homes = replacing.homes();
-        let mut marked: Result<(), Status> = Ok(());
         let replaced = replacing.once(request.replacement, || {
             let to = download(&agent);
             let fetched = fetch_home(&restic, &request, &agent, &to);
@@ -65,11 +64,10 @@ pub(crate) async fn download_home(
                 homes.reread(&agent);
                 homes.label_home(&agent, label).and(replaced).map_err(not_stored)
             });
-            let replaced = replaced.inspect(|_| marked = mark_restored(&agent, label.uid));
             clear(&to)?;
             replaced.map(Option::unwrap_or_default)
         })?;
-        Ok(marked.map(|()| DownloadHomeResponse { replaced }))
+        Ok(mark_restored(&agent, label.uid).map(|()| DownloadHomeResponse { replaced }))
     };
     in_background(replace).await.map_err(target_failed)?
 }

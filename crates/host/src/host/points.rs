@@ -157,11 +157,11 @@ impl Host {
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
         let _cancel = cancelled.clone().drop_guard();
-        let replacement = request.replacement;
-        let install = move |homes: &NodeHomes| {
+        let (replacement, uid, name) = (request.replacement, request.uid, agent.clone());
+        let install = move |homes: &NodeHomes| -> Result<String, Status> {
             let mut state = request.point.as_str();
             if let Some(source) = &request.source {
-                let (uid, point) = (request.uid, state);
+                let point: &str = state;
                 let remote =
                     Remote { agent: &agent, uid, runtime: "", source, point, replaces_newer: true };
                 let updated = homes.update(&runtime, &cancelled, &remote);
@@ -191,10 +191,15 @@ impl Host {
             homes.reread(&agent);
             let replaced = installed.map_err(|error| refused(&error))?.unwrap_or_default();
             homes.label_home(&agent, label).map_err(|error| refused(&error))?;
-            mark_restored(&agent, label.uid)?;
             Ok(replaced)
         };
-        let once = move || replacing.once(replacement, || install(replacing.homes()));
+        let once = move || {
+            let homes: &NodeHomes = replacing.homes();
+            // The keeper must not fetch the replaced HOME before its label has the mark.
+            let hidden = || homes.histories.hiding(&name, &homes.of(&name), || install(homes));
+            let replaced: String = replacing.once(replacement, hidden)?;
+            mark_restored(&name, uid).map(|()| replaced)
+        };
         Ok(RestorePointResponse { replaced: blocking(once).await? })
     }
 
