@@ -95,6 +95,11 @@ export class Telegram extends EventEmitter {
     if (this.bot.subscribed?.includes(Object.keys(content)[0]) ?? true) this.bot.enqueue(content);
   }
 
+  /** @type {(sender: Sender) => void} Acts like a stored update that a gateway reads again. */
+  replay({ last }) {
+    this.update({ message: last });
+  }
+
   /** @type {(sender: Sender, text: string) => void} */
   edit({ last }, text) {
     this.update({ edited_message: { ...last, text, edit_date: last.date + 1 } });

@@ -156,6 +156,7 @@ const OF_FAULTS = {
   },
   remove: (_, file) => fs.rmSync(file, { recursive: true }),
   repeat: ({ channel }) => channel.repeat(),
+  replay: ({ channel, guest }) => channel.replay(guest),
   /** Calls the port for webhooks without a signature. */
   async unsigned({ channel, variables }, { path, body, headers, gets }) {
     const address = (channel.address ?? channel.addressOfWebhook)?.() ?? `http://127.0.0.1:${variables.webhook_port}`;

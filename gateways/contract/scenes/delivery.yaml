@@ -95,6 +95,13 @@ an old and repeated press of a button gets one answer:
     - {read: A1, update: *press}
     - {say: Q2, read: A2, turns: {Q1: 1}}
 
+a repeated photo gets one answer, although only one download works:
+  only: [nanobot, telegram]
+  steps:
+    - {refuse: {method: getFile, status: 400, times: 1}, file: {kind: photo, caption: Q1}, read: A1}
+    - {replay: true, settle: true}
+    - {say: Q2, read: A2, turns: {Q1: 1}}
+
 messages wait while the disk takes no writes:
   only: [nanobot, telegram]
   steps:

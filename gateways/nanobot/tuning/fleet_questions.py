@@ -28,6 +28,9 @@ FIRST_RERUN_PAUSE_S: float = 2
 COMMAND: re.Pattern[str] = re.compile(r"\s*/[\w-]+(@\w+)?(\s|$)")
 NOTES: str = "|".join(re.escape(RULES["desk"][it][1:]) for it in ("note", "hand_back"))
 FORGED_NOTE: re.Pattern[str] = re.compile(rf"(?<!\[)\[+({NOTES})", re.IGNORECASE)
+# The line that a channel adds for a file. Its words depend on whether the download has worked.
+FILE_KINDS: str = "animation|attachment|audio|file|image|transcription|video|voice"
+FILE_NOTE: re.Pattern[str] = re.compile(rf"^\[({FILE_KINDS}): .*\]$", re.MULTILINE)
 ID_NAMES: tuple[str, ...] = ("message_id", "event_id", "callback_query_id", "uid")
 
 
@@ -62,8 +65,11 @@ def key_of(message: Any) -> str:
     ids = [str(message.metadata[name]) for name in ID_NAMES if message.metadata.get(name)]
     if not ids:
         return uuid.uuid4().hex
+    # The text counts, too, because the ids begin anew when the owner switches to another account.
+    note: str = f"[file to {services[message.channel].account_id()}]"
+    text: str = FILE_NOTE.sub(note, message.content)
     # A set, because versions of nanobot state one id under different names.
-    return fingerprint(message.channel, message.chat_id, sorted(set(ids)), message.content)
+    return fingerprint(message.channel, message.chat_id, sorted(set(ids)), text)
 
 
 class Inbox:

@@ -44,6 +44,10 @@ class Service:
     # True if the service may still refuse an answer that it has accepted.
     confirms_later: bool = False
 
+    def account_id(self) -> str:
+        """Names the bot's account, if the service numbers the messages of each account apart."""
+        return ""
+
     def name_of(self, error: Exception) -> str:
         """The words of an error may contain a token."""
         return type(error).__name__

@@ -132,6 +132,9 @@ class Telegram(Service):
     has_promise = True
     updates: Updates | None = None
 
+    def account_id(self) -> str:
+        return self.updates.bot if self.updates else ""
+
     def is_final(self, error: Exception) -> bool:
         errors = find("telegram.error")
         return isinstance(error, (errors.Forbidden, errors.BadRequest, errors.ChatMigrated))
