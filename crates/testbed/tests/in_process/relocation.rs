@@ -7,7 +7,7 @@ use fleet_proto::v1::{
     cluster_service_client::ClusterServiceClient, node_service_client::NodeServiceClient,
 };
 use fleet_runtime::Config;
-use fleet_testbed::{Defect, Testbed, agent_request, run_with, within};
+use fleet_testbed::{Defect, Sickness, Testbed, agent_request, run_with, within};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -121,6 +121,38 @@ fn an_agent_whose_messages_fail_moves_and_only_its_reply_blames_the_node() {
         assert_eq!(blame.subject, bed.node(first).name());
         assert_eq!(bed.problem("AGENT_MESSAGES_FAILING").await, None);
     });
+}
+
+#[test]
+fn a_sickness_explains_the_failures_on_its_node_even_after_the_repair() {
+    for stage in ["sick", "on probation", "sound"] {
+        run_with(impatient, async |bed| {
+            bed.join(Role::Worker).await;
+            bed.create_fleet("f").await;
+            let first = bed.create_agent("f/a").await;
+            let app = program(bed, "app", GrantRole::Caller, "f").await;
+            wait_for(bed, "f/a", Reason::Serving).await;
+            for number in 0..3 {
+                chat(&app, "f/a", &format!("{number} fail"), json!({})).await.json(502);
+            }
+            within(20, "the move", async || has_moved(bed, "f/a").await).await;
+            bed.node(first).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
+            within(60, "the sickness", async || bed.problem("NODE_SICK").await).await;
+            if stage != "sick" {
+                bed.node(first).set_sickness(Sickness::default());
+                within(60, "the probation", async || bed.get_node(first).await.probation_end_time)
+                    .await;
+            }
+            if stage == "sound" {
+                sleep(Duration::from_secs(65)).await;
+                assert_eq!(bed.get_node(first).await.probation_end_time, None);
+            }
+            chat(&app, "f/a", "hello", json!({})).await.json(200);
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(bed.problem("AGENT_MESSAGES_FAILING").await, None);
+            assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None, "the node is {stage}");
+        });
+    }
 }
 
 #[test]

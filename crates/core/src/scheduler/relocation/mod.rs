@@ -13,6 +13,7 @@
 //! - Only failing agents move, so no owner can move the agents of another.
 //! - The agents of one fleet ban a node only for that fleet.
 //! - Failing messages ban a node only after a reply on another node, or right after a move.
+//! - A node gets no ban for the failures that its sickness explains.
 //! - An outage of a service moves at most three agents of a kind.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
 //! - The log has the beginning of each failure, so that a new leader goes on from there.
@@ -22,6 +23,7 @@ mod record;
 mod service;
 
 use alloc::{collections::BTreeMap, vec::Vec};
+use core::ops::RangeInclusive;
 
 use fleet_types::{AgentClass, AgentId, NodeId, Timestamp};
 
@@ -29,7 +31,10 @@ use self::record::{News, Record};
 pub use self::service::Service;
 use crate::{
     commands::{SetBans, TroubleNote},
-    model::{Agent, AgentKind, Failure, KeeperSetback, Node, NodeStatus, Troubles},
+    model::{
+        Agent, AgentKind, Failure, KeeperSetback, Node, NodeStatus, Phase, Search, Standing,
+        Troubles,
+    },
     restrictions::lacks_provider,
     scheduler::{
         healing::{check_mobile, check_policy},
@@ -87,6 +92,16 @@ pub struct Relocation {
 
 fn kind_of(agent: &Agent) -> AgentKind {
     AgentKind::of(&agent.id.fleet, &agent.spec)
+}
+
+/// Returns whether a node has been sick or lost during the search of a failing agent. That fault
+/// explains the failure, and its probation ends much sooner than a ban would.
+fn has_known_fault(state: &State, node: NodeId, search: RangeInclusive<Timestamp>) -> bool {
+    state.nodes().get(&node).map(|it| &it.health).is_some_and(|health| {
+        // A node that has long missed one provider still gets agents, so it needs its bans.
+        let is_avoided: bool = health.phase == Phase::Sick && health.standing != Standing::Trusted;
+        is_avoided || search.contains(&health.since)
+    })
 }
 
 fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
@@ -153,7 +168,8 @@ impl Relocation {
                 Some(News::RecoveredInPlace) => {
                     self.recovered_ms.insert(kind_of(agent), facts.steady_ms);
                 }
-                Some(News::FailedOnlyOn(nodes)) => {
+                Some(News::FailedOnlyOn(Search { began, blamed: mut nodes, .. })) => {
+                    nodes.retain(|node| !has_known_fault(state, *node, began..=facts.now));
                     blamed.extend(nodes.into_iter().map(|node| (node, &**agent)));
                 }
                 None => {}

@@ -38,7 +38,8 @@ impl Facts<'_> {
 /// The end of a failure.
 pub(super) enum News {
     RecoveredInPlace,
-    FailedOnlyOn(Vec<NodeId>),
+    /// The agent serves, after it has failed on the blamed nodes of this search.
+    FailedOnlyOn(Search),
 }
 
 pub(super) struct Record {
@@ -182,7 +183,7 @@ impl Record {
                 .then_some(News::RecoveredInPlace),
             None => search.map(|mut it| {
                 it.blamed.retain(|node| *node != failure.node);
-                News::FailedOnlyOn(it.blamed)
+                News::FailedOnlyOn(it)
             }),
         }
     }
