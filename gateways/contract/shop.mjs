@@ -16,6 +16,8 @@ export class Shop {
   calls = [];
   /** @type {Promise<unknown> | undefined} The server answers only after this promise. */
   working;
+  /** @type {Promise<unknown> | undefined} The server lists its tools only after this promise. */
+  listing;
   /** @type {((call: Shop["calls"][0]) => void) | undefined} */
   onCall;
   /** A folder from which Node.js finds the library. */
@@ -43,7 +45,10 @@ export class Shop {
   async #beginSession() {
     const load = (part) => createRequire(`${this.library}/`)(`@modelcontextprotocol/sdk/${part}.js`);
     const server = new (load("server/index").Server)({ name: "shop", version: "1" }, { capabilities: { tools: {} } });
-    server.setRequestHandler(load("types").ListToolsRequestSchema, () => ({ tools: TOOLS }));
+    server.setRequestHandler(load("types").ListToolsRequestSchema, async () => {
+      await this.listing;
+      return { tools: TOOLS };
+    });
     server.setRequestHandler(load("types").CallToolRequestSchema, async ({ params }, { requestInfo: { headers } }) => {
       this.calls.push({ ...params, guest: headers["fleet-guest"], person: headers["fleet-person"], key: headers["idempotency-key"] });
       this.onCall?.(this.calls.at(-1));

@@ -170,6 +170,7 @@ const OF_FAULTS = {
     const released = new Promise((resolve) => (held[what] = resolve));
     if (what === "copy") stage.host.keeperReady = released;
     else if (what === "shop") stage.shop.working = released;
+    else if (what === "listing") stage.shop.listing = released;
     else stage.model.thinking = released;
   },
   release: ({ held }, what) => held[what](),

@@ -182,3 +182,10 @@ a bot keeps its tools on a node that has never reached their server:
   steps:
     - {say: Q1, read: A1, settle: true, copy: true, cut: {}, shop_away: true, start: {}}
     - {model: {calls: {name: bot__book, arguments: {}}}, say: Q2, read: A2, shop_away: false, request: ~was not called}
+
+a bot keeps its tools while their server is slow to list them:
+  slow: true
+  only: [telegram]
+  steps:
+    - {say: Q1, read: A1, settle: true, copy: true, cut: {}, hold: listing, start: {}}
+    - {say: Q2, read: A2, request: {tools: ~bot__book}}
