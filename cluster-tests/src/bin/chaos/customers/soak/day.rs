@@ -91,6 +91,9 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     broken.extend(judge_errands(&run));
     broken.extend(run.world.record().losses.iter().map(|it| format!("status named a loss: {it}")));
     let spread = sick::await_spread(&run, repaired);
+    if spread.is_err() {
+        println!("status says:\n{}", run.cluster.cli(&["status"]).out);
+    }
     soak.desk.check("agents and copies", spread.map(|it| println!("agents and copies: {it}")));
     soak.desk.check("logs", copy_logs(&run, &folder).and(report::save_logs(&run, Some(folder))));
     // Growth fails no day, because conversations grow and every daemon restarts.

@@ -196,8 +196,13 @@ impl Plan {
             return take(listed, &all);
         }
         let is_due = !self.was_failure && at >= self.length * self.failure_count / FAILURES_MAX;
+        let may_fail = |it: &Machine| at + REPAIR + it.next_probation() <= self.length;
         let mut fit = all.clone();
-        fit.retain(|it| is_due && at + REPAIR + it.next_probation() <= self.length);
+        fit.retain(|it| is_due && may_fail(it));
+        // A leader that cannot hand over at once finds the other end of a broken link sick.
+        if !machines.iter().all(may_fail) {
+            self.others.retain(|it| *it != Mishap::BrokenLink);
+        }
         let failure = take(&mut self.failures, &fit).inspect(|it| self.failures.push_back(it.0));
         self.was_failure = failure.is_some();
         self.failure_count += u32::from(self.was_failure);
@@ -229,6 +234,17 @@ mod tests {
             seen.push(mishap);
         }
         assert!(FAILURES.iter().chain(&OTHERS).all(|it| seen.contains(it)), "{seen:?}");
+    }
+
+    #[test]
+    fn no_link_breaks_once_the_probation_of_any_node_would_outlast_the_day() {
+        let mut plan = Plan::new(Duration::from_secs(3_600), &[]);
+        let mut machines = machines();
+        machines[2].failures = 5;
+        for _ in 0..2 * OTHERS.len() {
+            let (mishap, _) = plan.choose(Duration::from_secs(1_800), &machines).unwrap();
+            assert_ne!(mishap, Mishap::BrokenLink);
+        }
     }
 
     #[test]
