@@ -1,5 +1,6 @@
 // Stands in for a host and its keeper: runs one program with the tuning, and copies its HOME.
 import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { EventEmitter, once } from "node:events";
 import fs from "node:fs";
 import { createServer } from "node:http";
@@ -34,11 +35,17 @@ export async function serve(listener) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+/** Linux gives no socket a port this low by itself, so a stopped gateway finds its ports free again. */
+let lastPort = randomInt(20_000, 32_000);
+
 /** @returns {Promise<number>} */
 export async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
+  const port = (lastPort += 1);
+  const server = createServer().listen(port, "127.0.0.1");
+  const isFree = await once(server, "listening").catch((error) => {
+    if (error.code !== "EADDRINUSE") throw error;
+  });
+  if (!isFree) return freePort();
   // In Debian 12's Node.js 18, `close` does not return the server.
   server.close();
   await once(server, "close");
