@@ -92,6 +92,7 @@ mod setup_command;
 mod shutdown;
 mod sick_machines;
 mod signs;
+mod silent_providers;
 mod sockets;
 mod start_order;
 mod stolen;

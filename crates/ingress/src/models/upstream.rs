@@ -2,9 +2,14 @@
 //!
 //! Each call to an agent has a connection of its own. So the agent's node knows which calls are
 //! open, and can refuse a new one before its first byte while the agent is being stopped.
+//!
+//! A connection breaks once the provider's machine has been silent for 30 s. A call would otherwise
+//! wait for 10 minutes on a node that has lost its uplink, and keep its agent from leaving. Only a
+//! silence that begins while a large request is being sent goes unnoticed.
 
 use std::{
     collections::HashMap,
+    io,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -13,13 +18,15 @@ use fleet_client::outbound::{self, Options};
 use fleet_proto::error::is_parked;
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
 use futures::{FutureExt, future::BoxFuture};
-use http::{Request, Response, Uri};
-use hyper::body::Incoming;
+use http::{Request, Response, Uri, header::CONTENT_LENGTH};
+use hyper::body::{Body as _, Incoming};
 use hyper_util::{
     client::legacy::{self, Client, connect::Connected},
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::either::Either;
 use tonic::Code;
 
 use super::{Body, Error, reached::Reached};
@@ -44,6 +51,41 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Time for which an unused connection stays open.
 const IDLE_MAX: Duration = Duration::from_secs(50);
+
+/// Longest time without an acknowledged packet. A thinking model's machine still acknowledges them.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(30);
+
+/// Finds such a silence while a call waits for its answer.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(15))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(3);
+
+/// Largest request that uses a kept connection. A machine buffers this much for a busy server.
+const KEPT_BYTES_MAX: u64 = 48 << 10;
+
+/// Whether a connection serves later calls, too.
+#[derive(Clone, Copy, PartialEq)]
+enum Use {
+    Kept,
+    Once,
+}
+
+fn length_of(request: &Request<Body>) -> Option<u64> {
+    let stated = || request.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+    request.body().size_hint().upper().or_else(stated)
+}
+
+fn break_on_silence(stream: &outbound::Stream, usage: Use) -> io::Result<()> {
+    let socket: SockRef<'_> = match stream {
+        Either::Left(plain) => SockRef::from(plain),
+        Either::Right(encrypted) => SockRef::from(encrypted.get_ref().0),
+    };
+    socket.set_tcp_keepalive(&KEEPALIVE)?;
+    // A kept connection may be dead before a request leaves, which the keepalive does not notice.
+    // This limit does, but would also end a large request that a busy server leaves unread.
+    socket.set_tcp_user_timeout((usage == Use::Kept).then_some(UNACKNOWLEDGED_MAX))
+}
 
 impl legacy::connect::Connection for Box<dyn Connection> {
     fn connected(&self) -> Connected {
@@ -85,7 +127,7 @@ async fn connect_agent(
 enum Connector {
     /// With the further wait for an agent's start.
     Agents(Arc<dyn Backend>, Duration),
-    Urls(Arc<Options>, Arc<Reached>),
+    Urls(Arc<Options>, Arc<Reached>, Use),
 }
 
 impl tower::Service<Uri> for Connector {
@@ -102,9 +144,10 @@ impl tower::Service<Uri> for Connector {
         let connecting = async move {
             match &connector {
                 Self::Agents(backend, wait) => connect_agent(backend.as_ref(), &uri, *wait).await,
-                Self::Urls(options, reached) => {
+                Self::Urls(options, reached, usage) => {
                     let connect = || outbound::connect_with(&uri, options);
                     let stream = reached.connect(uri.host().unwrap_or_default(), connect).await?;
+                    break_on_silence(&stream, *usage)?;
                     Ok(Box::new(stream) as Box<dyn Connection>)
                 }
             }
@@ -137,7 +180,7 @@ pub(super) async fn send_once(
     request: Request<Body>,
     options: Options,
 ) -> Result<Response<Incoming>, legacy::Error> {
-    pool(Connector::Urls(Arc::new(options), Arc::default())).request(request).await
+    pool(Connector::Urls(Arc::new(options), Arc::default(), Use::Once)).request(request).await
 }
 
 /// The connections of this node to providers.
@@ -161,6 +204,10 @@ impl Upstream {
         }
     }
 
+    fn new_pool(&self, options: Options, usage: Use) -> Pool {
+        pool(Connector::Urls(Arc::new(options), self.reached.clone(), usage))
+    }
+
     fn pool_for(&self, options: Options) -> Pool {
         let mut pools: MutexGuard<'_, HashMap<Options, (Pool, Instant)>> =
             self.to_urls.lock().expect("no holder panics");
@@ -169,7 +216,7 @@ impl Upstream {
             return known.clone();
         }
         pools.retain(|_, (_, used)| used.elapsed() < IDLE_MAX);
-        let new: Pool = pool(Connector::Urls(Arc::new(options.clone()), self.reached.clone()));
+        let new: Pool = self.new_pool(options.clone(), Use::Kept);
         pools.insert(options, (new.clone(), Instant::now()));
         new
     }
@@ -183,7 +230,11 @@ impl Upstream {
         options: Option<Options>,
     ) -> Result<Response<Incoming>, legacy::Error> {
         if let Some(options) = options {
-            return self.pool_for(options).request(request).await;
+            let pool: Pool = match length_of(&request) {
+                Some(..=KEPT_BYTES_MAX) => self.pool_for(options),
+                _ => self.new_pool(options, Use::Once),
+            };
+            return pool.request(request).await;
         }
         request
             .headers_mut()
