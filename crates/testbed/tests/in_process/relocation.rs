@@ -156,6 +156,32 @@ fn a_sickness_explains_the_failures_on_its_node_even_after_the_repair() {
 }
 
 #[test]
+fn the_first_agent_to_recover_from_an_outage_blames_no_node() {
+    run_with(impatient, async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        let first = bed.create_agent("f/a").await;
+        let other = 3 - first;
+        bed.create_agent("f/b").await;
+        // An agent stays on a node that the operator has chosen.
+        bed.bring("f/b", first).await;
+        bed.bring("f/b", other).await;
+        let app = program(bed, "app", GrantRole::Caller, "f").await;
+        wait_for(bed, "f/a", Reason::Serving).await;
+        for number in 0..3 {
+            for agent in ["f/a", "f/b"] {
+                chat(&app, agent, &format!("{number} fail"), json!({})).await.json(502);
+            }
+        }
+        within(20, "the move", async || has_moved(bed, "f/a").await).await;
+        assert_eq!(bed.wait_ready("f/a").await, other);
+        chat(&app, "f/a", "hello", json!({})).await.json(200);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(bed.problem("NODE_FAILS_AGENTS").await, None);
+    });
+}
+
+#[test]
 fn a_failing_agent_moves_although_no_leader_lasts_as_long_as_its_wait() {
     run_with(impatient, async |bed| {
         bed.join_with(Role::Voter, impatient).await;

@@ -13,7 +13,7 @@
 //! - Only failing agents move, so no owner can move the agents of another.
 //! - The agents of one fleet ban a node only for that fleet.
 //! - Failing messages ban a node only after a reply on another node, or right after a move.
-//! - A node gets no ban for the failures that its sickness explains.
+//! - A node gets no ban for failures that its sickness explains, or that other nodes had, too.
 //! - An outage of a service moves at most three agents of a kind.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
 //! - The log has the beginning of each failure, so that a new leader goes on from there.
@@ -23,7 +23,6 @@ mod record;
 mod service;
 
 use alloc::{collections::BTreeMap, vec::Vec};
-use core::ops::RangeInclusive;
 
 use fleet_types::{AgentClass, AgentId, NodeId, Timestamp};
 
@@ -32,8 +31,8 @@ pub use self::service::Service;
 use crate::{
     commands::{SetBans, TroubleNote},
     model::{
-        Agent, AgentKind, Failure, KeeperSetback, Node, NodeStatus, Phase, Search, Standing,
-        Troubles,
+        Agent, AgentKind, Failure, Health, KeeperSetback, Node, NodeStatus, Phase, Search,
+        Standing, Troubles,
     },
     restrictions::lacks_provider,
     scheduler::{
@@ -96,12 +95,11 @@ fn kind_of(agent: &Agent) -> AgentKind {
 
 /// Returns whether a node has been sick or lost during the search of a failing agent. That fault
 /// explains the failure, and its probation ends much sooner than a ban would.
-fn has_known_fault(state: &State, node: NodeId, search: RangeInclusive<Timestamp>) -> bool {
-    state.nodes().get(&node).map(|it| &it.health).is_some_and(|health| {
-        // A node that has long missed one provider still gets agents, so it needs its bans.
-        let is_avoided: bool = health.phase == Phase::Sick && health.standing != Standing::Trusted;
-        is_avoided || search.contains(&health.since)
-    })
+fn has_known_fault(node: &Node, search: &Search, now: Timestamp) -> bool {
+    let health: &Health = &node.health;
+    // A node that has long missed one provider still gets agents, so it needs its bans.
+    let is_avoided: bool = health.phase == Phase::Sick && health.standing != Standing::Trusted;
+    is_avoided || (search.began..=now).contains(&health.since)
 }
 
 fn may_move(state: &State, agent: &Agent, record: &Record) -> bool {
@@ -160,7 +158,7 @@ impl Relocation {
         let mut decisions = Decisions::default();
         let mut earlier = core::mem::take(&mut self.records);
         let mut troubled: Vec<&Agent> = Vec::new();
-        let mut blamed: Vec<(NodeId, &Agent)> = Vec::new();
+        let mut cured: Vec<(&Agent, Search)> = Vec::new();
         for agent in state.agents().values() {
             let known: Option<Record> = earlier.remove(&agent.uid);
             let mut record: Record = known.unwrap_or_else(|| Record::resume(agent, facts));
@@ -168,10 +166,7 @@ impl Relocation {
                 Some(News::RecoveredInPlace) => {
                     self.recovered_ms.insert(kind_of(agent), facts.steady_ms);
                 }
-                Some(News::FailedOnlyOn(Search { began, blamed: mut nodes, .. })) => {
-                    nodes.retain(|node| !has_known_fault(state, *node, began..=facts.now));
-                    blamed.extend(nodes.into_iter().map(|node| (node, &**agent)));
-                }
+                Some(News::FailedOnlyOn(search)) => cured.push((agent, search)),
                 None => {}
             }
             if record.is_troubled() {
@@ -181,7 +176,7 @@ impl Relocation {
             }
             self.records.insert(agent.uid, record);
         }
-        decisions.bans = self.change_bans(state, facts, blamed);
+        decisions.bans = self.change_bans(state, facts, cured, &troubled);
         self.ask_for_moves(state, facts, &troubled, &mut decisions.failures);
         for agent in troubled {
             decisions.add(agent, &self.records[&agent.uid], facts);
@@ -235,17 +230,33 @@ impl Relocation {
         failures.requests = troubled.iter().filter_map(ask).collect();
     }
 
+    /// Returns whether an `other` agent began to fail with one that now serves, but on a node that
+    /// is not blamed. After an outage, a fresh process connects sooner than one that pauses.
+    fn shares_outage(&self, facts: &Facts<'_>, other: &Agent, agent: &Agent, of: &Search) -> bool {
+        let record: &Record = &self.records[&other.uid];
+        record.failing_since().is_some_and(|at| at.0.abs_diff(of.began.0) < facts.failing_ms)
+            && !of.blamed.contains(&record.node())
+            && kind_of(other) == kind_of(agent)
+    }
+
     fn change_bans(
         &mut self,
         state: &State,
         facts: &Facts<'_>,
-        mut blamed: Vec<(NodeId, &Agent)>,
+        mut cured: Vec<(&Agent, Search)>,
+        troubled: &[&Agent],
     ) -> Vec<SetBans> {
         // If other agents have recovered where they were, an outage has ended.
         self.recovered_ms.retain(|_, at_ms| facts.steady_ms - *at_ms < facts.failing_ms);
-        blamed.retain(|(_, agent)| !self.recovered_ms.contains_key(&kind_of(agent)));
+        cured.retain(|(agent, search)| {
+            !self.recovered_ms.contains_key(&kind_of(agent))
+                && !troubled.iter().any(|other| self.shares_outage(facts, other, agent, search))
+        });
         let change = |node: &Node| {
-            let failed = blamed.iter().filter(|(id, _)| *id == node.id).map(|(_, agent)| *agent);
+            let blames = |search: &Search| {
+                search.blamed.contains(&node.id) && !has_known_fault(node, search, facts.now)
+            };
+            let failed = cured.iter().filter(|(_, search)| blames(search)).map(|(agent, _)| *agent);
             let mut set: SetBans = bans::renew(node, failed, facts.now);
             set.counts.retain(|_| facts.is_stored);
             (set.bans != node.health.bans || set.counts != node.health.ban_counts).then_some(set)

@@ -229,6 +229,11 @@ impl Record {
         self.failure.search.as_ref().map(|it| it.began)
     }
 
+    /// Returns the beginning of the agent's failure on its present node, until it has recovered.
+    pub(super) fn failing_since(&self) -> Option<Timestamp> {
+        self.failure.since.filter(|_| self.has_failed())
+    }
+
     pub(super) fn tried(&self) -> &[NodeId] {
         self.failure.search.as_ref().map_or(&[], |it| &it.tried)
     }
