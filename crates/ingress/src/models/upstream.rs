@@ -64,7 +64,7 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// Largest request that uses a kept connection. A machine buffers this much for a busy server.
 const KEPT_BYTES_MAX: u64 = 48 << 10;
 
-/// Whether a connection serves later calls, too.
+/// Says whether a connection serves later calls, too.
 #[derive(Clone, Copy, PartialEq)]
 enum Use {
     Kept,
