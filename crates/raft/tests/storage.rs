@@ -9,7 +9,7 @@ use std::{
     pin::pin,
     process::Command,
     sync::Arc,
-    sync::atomic::{AtomicU32, Ordering},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering},
     task::{Context, Wake, Waker},
     time::Duration,
 };
@@ -418,23 +418,25 @@ async fn a_linearizable_read_fails_in_time_when_no_entry_is_applied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn continuous_reads_do_not_block_apply() {
-    const READS: u32 = 3_000;
     let dir = TempDir::new().unwrap();
     let node = first(dir.path()).await;
-    let (reading, reads) = (node.clone(), Arc::new(AtomicU32::new(0)));
-    let count = reads.clone();
-    let reader = std::thread::spawn(move || {
-        while count.fetch_add(1, Ordering::Relaxed) < READS {
-            // This takes about as long as reading a page of a large state.
-            reading
-                .read(|_| std::hint::black_box((0..50_000).map(std::hint::black_box).sum::<u32>()));
-        }
+    let is_over = Arc::new(AtomicBool::new(false));
+    // The reads overlap, so the state is never free unless the readers make way.
+    let readers = [(); 8].map(|()| {
+        let (node, is_over) = (node.clone(), is_over.clone());
+        std::thread::spawn(move || {
+            while !is_over.load(Ordering::Relaxed) {
+                node.read(|_| std::thread::sleep(Duration::from_millis(5)));
+            }
+        })
     });
-    fleets(&node, 0..20).await;
-    let before_the_last = reads.load(Ordering::Relaxed);
-    reader.join().unwrap();
+    let applied = tokio::time::timeout(Duration::from_secs(30), fleets(&node, 0..20)).await;
+    is_over.store(true, Ordering::Relaxed);
+    for reader in readers {
+        reader.join().unwrap();
+    }
     node.shutdown().await;
-    assert!(before_the_last < READS, "twenty entries waited for {before_the_last} reads");
+    assert!(applied.is_ok(), "twenty entries still waited for the readers after 30 s");
 }
 
 /// `scripts/lib/machine.sh` of any release reads this file.
