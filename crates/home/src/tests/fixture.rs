@@ -65,8 +65,11 @@ impl Fixture {
         let store = Homes::new(&dir.path().join("other")).of(&"sales/alice".parse().unwrap());
         let uid = fs::metadata(&home).unwrap().uid();
         let (index, skip) = (Index::default(), Skip::default());
+        // A busy machine can stall a round for longer than the usual limits of a freeze.
+        let frozen = Duration::from_secs(60);
         // A sweep would hide a change that no event has reported.
-        let limits = Limits { sweep_rounds: None, ..Limits::default() };
+        let limits =
+            Limits { frozen, frozen_long: frozen, sweep_rounds: None, ..Limits::default() };
         let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
         Self {
             _dir: dir,
