@@ -12,6 +12,9 @@ use std::{
 use fleet_home::{FaultReader, Freezer, Index, Skip, Source, Watcher};
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
+/// A limit for freezes that no round reaches, even if a busy machine stalls the round.
+const FROZEN: Duration = Duration::from_secs(60);
+
 /// An agent, with the process that a round knows of.
 struct Running(Option<u32>);
 
@@ -52,6 +55,7 @@ fn such_changes_are_found_in_every_round() {
     let mut sync = |freezer: Option<&dyn Freezer>| {
         let mut source = Source::new(home.path(), &skip, uid);
         source.watcher = Some(&watcher);
+        source.limits.frozen = FROZEN;
         source.sync(&mut index, freezer, &mut |_| Ok(())).unwrap().changed
     };
     let (known, unknown) = (Running(Some(std::process::id())), Running(None));
@@ -129,6 +133,7 @@ fn finds_each_write_of(program: &str, shows_in_faults: bool) {
     let (mut index, watcher) = (Index::default(), Watcher::start().unwrap());
     let mut source = Source::new(home.path(), &skip, uid);
     source.watcher = Some(&watcher);
+    source.limits.frozen = FROZEN;
     let processes = [agent.id()];
     let mut faults = FaultReader::default();
     let running = Running(Some(agent.id()));
