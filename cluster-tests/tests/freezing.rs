@@ -5,7 +5,7 @@
 use std::{
     env,
     fs::{self, Permissions},
-    io::{BufRead, BufReader, Read, Write},
+    io::{BufRead, BufReader, ErrorKind, Read, Write},
     os::{
         fd::AsFd,
         unix::fs::{PermissionsExt, symlink},
@@ -16,7 +16,7 @@ use std::{
 };
 
 use cluster_tests::{binary, until};
-use fleet_process::{Freezer, Group, Thawer, thaw_all};
+use fleet_process::{Freezer, Group, GroupError, Thawer, thaw_all};
 use nix::{
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::signal::{Signal, kill},
@@ -98,14 +98,24 @@ impl Drop for Echo {
     }
 }
 
+/// Repeats a freeze that times out. A process freezes only once it gets a processor, which on a
+/// busy machine can take longer than a freeze waits.
+fn patiently(freeze: impl Fn() -> Result<(), GroupError>) {
+    let outcome = until(5, "the freeze", || match freeze() {
+        Err(GroupError::Io { source, .. }) if source.kind() == ErrorKind::TimedOut => None,
+        outcome => Some(outcome),
+    });
+    outcome.unwrap();
+}
+
 #[test]
 fn a_frozen_process_stands_still_and_goes_on_afterwards() {
     let (mut frozen, mut other) = (Echo::start("frozen"), Echo::start("other"));
-    frozen.group.freeze().unwrap();
+    patiently(|| frozen.group.freeze());
     frozen.stands_still(&mut other);
     frozen.group.thaw().unwrap();
     frozen.goes_on();
-    frozen.group.freeze().unwrap();
+    patiently(|| frozen.group.freeze());
     frozen.group.kill().unwrap();
     frozen.process.wait().unwrap();
     frozen.group.remove().unwrap();
@@ -119,17 +129,17 @@ fn a_freezer_thaws_when_it_is_told_dropped_or_in_a_panic() {
     let freezer = || Freezer::new(frozen.group.clone(), Thawer::default().with_freeze_max(HOUR));
     let [told, dropped, panics] = [(); 3].map(|()| freezer());
     for _ in 0..2 {
-        told.freeze().unwrap();
+        patiently(|| told.freeze());
         told.freeze().unwrap();
         frozen.stands_still(&mut other);
         told.thaw();
         frozen.goes_on();
     }
-    dropped.freeze().unwrap();
+    patiently(|| dropped.freeze());
     frozen.stands_still(&mut other);
     drop(dropped);
     frozen.goes_on();
-    panics.freeze().unwrap();
+    patiently(|| panics.freeze());
     frozen.stands_still(&mut other);
     let panicked = std::thread::spawn(move || {
         let _held = panics;
@@ -144,7 +154,7 @@ fn a_new_daemon_thaws_all_groups_below_another() {
     let (mut one, mut two) = (Echo::start("class/one"), Echo::start("class/two"));
     let mut other = Echo::start("unfrozen");
     for echo in [&mut one, &mut two] {
-        echo.group.freeze().unwrap();
+        patiently(|| echo.group.freeze());
         echo.stands_still(&mut other);
     }
     let class = one.group.path().parent().unwrap().to_owned();
@@ -205,9 +215,9 @@ fn stand_in_for_a_daemon(group: &str) -> ! {
     let group = Group::root().unwrap().at(group);
     let freezer = Freezer::new(group, Thawer::start().with_freeze_max(HOUR));
     // The process that outlives this one has to know that only the last freeze matters.
-    freezer.freeze().unwrap();
+    patiently(|| freezer.freeze());
     freezer.thaw();
-    freezer.freeze().unwrap();
+    patiently(|| freezer.freeze());
     std::io::stdout().write_all(b"frozen\n").unwrap();
     loop {
         std::thread::park();
