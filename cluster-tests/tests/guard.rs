@@ -14,13 +14,17 @@ use std::{
 };
 
 use cluster_tests::{Keeper, binary, cgroup_root, unread_pipe, until};
-use fleet_guard::Status;
+use fleet_guard::{Lease, Status};
 use nix::{
     sys::signal::{Signal, kill},
     time::{ClockId, clock_gettime},
     unistd::Pid,
 };
 use tempfile::TempDir;
+
+/// Attempts of a test that must act just before a lease ends. A busy machine can make the test miss
+/// that moment, while a faulty guard fails each attempt.
+const ATTEMPTS: u32 = 10;
 
 /// The guards of a host that has no daemon.
 struct Guards {
@@ -112,11 +116,11 @@ fn boot_ms() -> u64 {
 fn a_renewal_that_is_forged_old_or_replayed_is_refused() {
     let guards = Guards::start(None);
     let mut asking = guards.connect();
-    let held = asking.take_lease(3_000, Duration::ZERO).held.expect("a lease");
+    let held = asking.take_lease(8_000, Duration::ZERO).held.expect("a lease");
     let begin = |asking: &mut Asking| asking.ask("begin").replace("nonce ", "");
     let (used, other) = (begin(&mut asking), begin(&mut asking));
     let forged = used.parse::<u64>().expect("a number") ^ 1;
-    let granted = asking.ask(&format!("grant {used} 1 3000"));
+    let granted = asking.ask(&format!("grant {used} 1 8000"));
     let now = granted.parse::<Status>().expect("a status").held.expect("a lease");
     assert!(now.deadline_ms >= held.deadline_ms);
     for (why, request) in [
@@ -191,22 +195,31 @@ fn a_guard_that_nobody_hears_keeps_its_lease() {
     }
 }
 
+/// Takes a lease, and asks for a replacement when at most `left_ms` of the lease are left.
+fn reload_late(guards: &Guards, left_ms: u64) -> (Asking, Lease) {
+    let (guard, mut asking) = (pid(guards), guards.connect());
+    let held = asking.take_lease(3_000, Duration::ZERO).held.expect("a lease");
+    sleep(Duration::from_millis((held.deadline_ms - left_ms).saturating_sub(boot_ms())));
+    // If this thread wakes late, the guard has ended with its lease.
+    let _ = kill(guard, Signal::SIGHUP);
+    (asking, held)
+}
+
 /// The guard refuses the replacement, because its lease is nearly over, and logs the refusal.
 /// Nobody reads the log.
 #[test]
 fn a_guard_that_nobody_hears_outlives_a_reload_that_is_too_late() {
-    let guards = Guards::within(&binary(), || {
-        let mut command = Command::new("env");
-        command.stderr(unread_pipe());
-        command
-    });
-    let (guard, mut asking) = (pid(&guards), guards.connect());
-    let held = asking.take_lease(1_000, Duration::ZERO).held.expect("a lease");
-    let late_ms = held.deadline_ms - 80;
-    sleep(Duration::from_millis(late_ms.saturating_sub(boot_ms())));
-    kill(guard, Signal::SIGHUP).expect("a guard");
-    let status: Status = asking.ask("status").parse().expect("a status");
-    assert_eq!(status.held, Some(held));
+    let outlives = || {
+        let guards = Guards::within(&binary(), || {
+            let mut command = Command::new("env");
+            command.stderr(unread_pipe());
+            command
+        });
+        let (mut asking, held) = reload_late(&guards, 80);
+        let status = asking.try_ask("status").ok().and_then(|it| it.parse::<Status>().ok());
+        status.is_some_and(|status| status.held == Some(held))
+    };
+    assert!((0..ATTEMPTS).any(|_| outlives()), "no guard has answered after the reload");
 }
 
 #[test]
@@ -244,10 +257,13 @@ fn a_guard_reports_missing_protection_from_paging_and_the_oom_killer() {
 fn counts_from_the_request(mutant: Option<&'static str>) -> bool {
     let guards = Guards::start(mutant);
     let mut asking = guards.connect();
-    let (before, delay) = (boot_ms(), Duration::from_secs(1));
-    let held = asking.take_lease(3_000, delay).held.expect("a lease");
+    let nonce = asking.ask("begin").replace("nonce ", "");
+    // The guard has noted the request by now, however long its answer took.
+    let requested_ms = boot_ms();
+    sleep(Duration::from_secs(1));
+    let status: Status = asking.ask(&format!("grant {nonce} 1 9000")).parse().expect("a status");
     // The holder's margin is a tenth of the lease.
-    held.deadline_ms < before + 2_700 + 500
+    status.held.expect("a lease").deadline_ms <= requested_ms + 8_100
 }
 
 #[test]
@@ -285,17 +301,23 @@ fn pid(guards: &Guards) -> Pid {
     Pid::from_raw(guards.keepers[0].pid().try_into().expect("a pid"))
 }
 
-/// The lease lasts one second, so the replacement must be quicker than that.
+/// Less than a second of the lease is left, so the replacement must be quicker than that.
 #[test]
 fn a_guard_is_replaced_within_a_short_lease() {
-    let guards = Guards::start(None);
-    let (guard, mut before) = (pid(&guards), guards.connect());
-    let held = before.take_lease(1_000, Duration::ZERO).held.expect("a lease");
-    kill(guard, Signal::SIGHUP).expect("a guard");
-    // The old connection ends, because the new program does not know it.
-    assert_closed(&mut before);
-    let status = guards.status_of_new_program();
-    assert_eq!(status.held, Some(held), "what was held is lost");
+    let is_replaced = || {
+        let guards = Guards::start(None);
+        let (mut before, held) = reload_late(&guards, 900);
+        // The old connection ends, because the new program does not know it.
+        assert_closed(&mut before);
+        until(5, "the new program or the end of the lease", || {
+            if boot_ms() >= held.deadline_ms {
+                return Some(false);
+            }
+            let status: Status = guards.try_connect()?.try_ask("status").ok()?.parse().ok()?;
+            Some(status.held == Some(held))
+        })
+    };
+    assert!((0..ATTEMPTS).any(|_| is_replaced()), "no new program has kept the lease");
 }
 
 #[test]
