@@ -111,6 +111,16 @@ fn a_daemon_told_to_end_kills_its_agents_if_so_configured() {
     cluster.wait_ready("f/a", 1, 10);
 }
 
+/// Creates the agent `f/a`, which runs `drain` at SIGTERM. Waits for its trap, because an agent
+/// without a probe is ready before its shell has set one.
+fn create_draining(cluster: &Cluster, drain: &str) {
+    let trapped = cluster.shared().join("trapped");
+    let wait = format!("echo > {}; while :; do sleep 0.1; done", trapped.display());
+    let script = format!("trap '{drain}; exit 0' TERM; {wait}");
+    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sh", "-c", &script]);
+    until(10, "the trap", || trapped.exists().then_some(()));
+}
+
 #[test]
 fn agents_may_drain_for_longer_than_a_lease_lasts() {
     let mut cluster = Cluster::hosts(1).form(1, "fast");
@@ -121,8 +131,7 @@ fn agents_may_drain_for_longer_than_a_lease_lasts() {
     let drained = cluster.shared().join("drained");
     // Drain for 5 s, because the lease lasts only 3 s.
     let drain = format!("for n in 1 2 3 4 5; do sleep 1; done; echo yes > {}", drained.display());
-    let script = format!("trap '{drain}; exit 0' TERM; while :; do sleep 0.1; done");
-    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sh", "-c", &script]);
+    create_draining(&cluster, &drain);
     assert_eq!(cluster.end(1, "TERM"), Some(0));
     assert!(drained.exists(), "it was killed while it drained");
 }
@@ -134,8 +143,7 @@ fn an_agent_goes_on_draining_when_its_daemon_restarts() {
     let drained = cluster.shared().join("drained");
     let wait = "for n in 1 2 3 4 5 6 7 8 9 10; do sleep 1; done";
     let drain = format!("{wait}; echo yes > {}", drained.display());
-    let script = format!("trap '{drain}; exit 0' TERM; while :; do sleep 0.1; done");
-    cluster.ok(&["agent", "create", "f/a", "--runtime", "exec", "--", "/bin/sh", "-c", &script]);
+    create_draining(&cluster, &drain);
     cluster.ok(&["agent", "stop", "f/a", "--no-wait"]);
     let stops = |cluster: &Cluster| {
         let agent = cluster.agent("f/a").to_string();
@@ -408,8 +416,11 @@ fn a_launcher_that_ended_is_replaced() {
 #[test]
 fn init_reaps_orphans_that_ended_at_the_same_time() {
     let (mut cluster, _) = node();
-    let script = "for n in 1 2 3; do (setsid sleep 2 &); done; echo here; exec sleep infinity";
-    cluster.ok(&["agent", "create", "f/b", "--runtime", "exec", "--", "/bin/sh", "-c", script]);
+    // The orphans wait for this file, because init would reap those that end before its stop.
+    let end = cluster.shared().join("end");
+    let orphan = format!("setsid sh -c 'until [ -e {} ]; do sleep 0.1; done'", end.display());
+    let script = format!("for n in 1 2 3; do ({orphan} &); done; echo here; exec sleep infinity");
+    cluster.ok(&["agent", "create", "f/b", "--runtime", "exec", "--", "/bin/sh", "-c", &script]);
     until(10, "its output", || {
         cluster.ok(&["agent", "logs", "f/b"]).contains("here").then_some(())
     });
@@ -421,6 +432,7 @@ fn init_reaps_orphans_that_ended_at_the_same_time() {
     };
     // The kernel keeps only one pending signal of each kind.
     assert!(signal("STOP").success());
+    fs::write(&end, "").unwrap();
     until(10, "their ends", || (ended() == 3).then_some(()));
     assert!(signal("CONT").success());
     until(10, "none that ended", || (ended() == 0).then_some(()));
