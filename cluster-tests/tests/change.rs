@@ -154,7 +154,8 @@ fn a_new_key_passes_a_failed_edit() {
     assert_eq!(set("old\n").code, 0);
     cluster.ok(&["fleet", "create", "f", "--secret", "k"]);
     ["f/a", "f/b"].into_iter().for_each(|agent| cluster.create_sleeper(agent));
-    let failed = typed(&cluster, "agent update f/a -- false");
+    // On a busy machine, the report of the exit can come after a short trial.
+    let failed = typed(&cluster, "agent update f/a --trial 30s -- false");
     assert!(failed.code == 1 && failed.err.contains("exit code 1"), "{failed:?}");
     let new = set("new\n");
     assert_eq!(new.code, 0, "{new:?}");

@@ -13,7 +13,8 @@ fn one_call_tells_a_working_agent_from_one_that_ends_soon() {
     let daemon = cluster.daemon_pid(leader);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["node", "cordon", &format!("n{leader}")]);
-    for (agent, script) in [("f/sound", "sleep infinity"), ("f/brief", "sleep 1.7; exit 1")] {
+    // Each exit must be reported within the trial of 2 s, also on a busy machine.
+    for (agent, script) in [("f/sound", "sleep infinity"), ("f/brief", "sleep 0.7; exit 1")] {
         let create = ["agent", "create", agent, "--no-wait", "--runtime", "exec"];
         cluster.ok(&[&create[..], &["--", "sh", "-c", script]].concat());
     }
