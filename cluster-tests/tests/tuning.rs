@@ -4,7 +4,8 @@ use std::fs;
 
 use cluster_tests::{CALM, Cluster, until};
 
-/// The program applies the wanted parts that are installed, and notes its crashes in HOME.
+/// The program applies the wanted parts that are installed, and notes its crashes in HOME. It
+/// repeats that it is stuck, because the host heeds this only after the first probe.
 const DEFINITION: &str = r#"
 name = "fake"
 description = "for a test"
@@ -19,7 +20,7 @@ print(env["FLEET_CRASHES"], end="", file=open("crashes", "a"), flush=True)
 step = env.get("STEPS", "")[os.path.getsize("crashes") - 1:][:1]
 if step == "c": sys.exit(1)
 listener = socket.create_server(("127.0.0.1", int(env["PORT_BASE"])))
-if step == "s": time.sleep(0.5); print("stuck", flush=True)
+while step == "s": time.sleep(0.5); print("stuck", flush=True)
 while True: listener.accept()
 """
 stuck = [["stuck"]]
