@@ -67,7 +67,10 @@ fn most_down(cluster: &Cluster, act: impl FnOnce()) -> usize {
         let watching = scope.spawn(|| {
             let mut most = 0;
             while !is_over.load(Ordering::Relaxed) {
-                most = most.max(groups.iter().filter(is_down).count());
+                // This thread can stall between two groups, so only the agents that are still
+                // down at a second look were down at once.
+                let down: Vec<&PathBuf> = groups.iter().filter(is_down).collect();
+                most = most.max(down.into_iter().filter(is_down).count());
                 thread::sleep(Duration::from_millis(5));
             }
             most
