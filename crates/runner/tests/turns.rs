@@ -285,9 +285,10 @@ fn every_forced_end_begins_with_sigterm() {
         ("exit", ":"),
     ] {
         let mut runner = Runner::shell();
+        // The tool must have set its trap before the timeout, also on a busy machine.
         let mut caller = runner.send(&json!({
             "type": "turn", "request": "1", "text": format!("{tool}; {rest}"),
-            "log": end == "cancel", "seconds_max": if end == "timeout" { 2 } else { 0 },
+            "log": end == "cancel", "seconds_max": if end == "timeout" { 5 } else { 0 },
         }));
         match end {
             "cancel" => {
