@@ -8,9 +8,10 @@ from pathlib import Path
 store: Path = next(Path.home().glob(".nanobot/sessions/*/sessions.sqlite3"))
 now: str = datetime.now(UTC).isoformat()
 text: str = "A table for two at eight, please. " * 4
+# The texts differ, because readers hide a guest's message with the time and text of an earlier one.
 records: list[str] = [
-    json.dumps({"role": role, "content": text, "timestamp": now})
-    for role in ["user", "assistant"] * 5
+    json.dumps({"role": role, "content": f"{text}{number}", "timestamp": now})
+    for number, role in enumerate(["user", "assistant"] * 5)
 ]
 with sqlite3.connect(store) as db:
     for guest in range(10_000, 15_000):
