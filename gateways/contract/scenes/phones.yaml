@@ -68,6 +68,9 @@ Twilio's errors are put into words:
   steps:
     - {failures: [30034], say: Q1, report: {refused: 1, account_fault: ~A2P.*30034}}
     - {failures: [-21608], say: Q2, report: {refused: 2, account_fault: ~trial}}
+    # An answer from before the fault arrives late.
+    - send: {MessageStatus: delivered, MessageSid: SM0, To: "+{number}"}
+    - {settle: true, report: {account_fault: ~trial}}
     - {say: Q3, read: A3, report: {account_fault: null}}
 
 another address at Twilio is named:

@@ -88,6 +88,9 @@ Meta's errors are put into words:
   channels: [whatsapp_cloud]
   steps:
     - {failures: [131042], say: Q1, report: {account_fault: ~payment method.*131042}}
+    # The guest reads an answer from before the fault.
+    - update: {statuses: [{id: wamid.earlier, status: read, recipient_id: "{number}"}]}
+    - {settle: true, report: {account_fault: ~131042}}
     - {say: Q2, read: A2, report: {account_fault: null}}
     # Only this guest is out of reach.
     - {failures: [131026], say: Q3, report: {refused: 2, account_fault: null}}

@@ -5,7 +5,7 @@ nanobot drops shows as unexplained, whatever the cause. The node decides what is
 """
 
 import time
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from typing import Any
 
 from fleet_rules import RULES
@@ -13,6 +13,7 @@ from fleet_store import warn
 
 LIMITS: dict[str, int] = RULES["counts"]
 WARNING_PAUSE_S: float = 60
+SENT_MAX: int = 500
 
 
 class Streaks(dict[str, tuple[int, float]]):
@@ -44,10 +45,13 @@ class Book:
         self.next_warning_at: float = 0
         # The words of the account's last fault, and its time.
         self.fault: tuple[str, float] = ("", 0)
+        # The service's ids of the last answers that it has accepted since then.
+        self.sent_since_fault: deque[str] = deque(maxlen=SENT_MAX)
 
     def note_fault(self, words: str) -> None:
         if words:
             self.fault = (words, time.time())
+            self.sent_since_fault.clear()
 
     def account_fault(self) -> str:
         return self.fault[0] if self.fault[1] > time.time() - LIMITS["remembered_s"] else ""
@@ -55,6 +59,18 @@ class Book:
     def note_delivery(self) -> None:
         self.refusals.clear()
         self.fault = ("", 0)
+
+    def note_receipt(self, name: str) -> bool:
+        """Notes a service's later report of a delivery, and returns whether it ends the fault.
+
+        A guest can get or read an answer long after it was sent, and services repeat reports. So
+        an answer from before the fault says nothing about the account.
+        """
+        self.refusals.clear()
+        is_proof = name in self.sent_since_fault
+        if is_proof:
+            self.note_delivery()
+        return is_proof
 
     def arrive(self, chat: str, name: object) -> None:
         self.received += (chat, str(name)) not in self.arriving

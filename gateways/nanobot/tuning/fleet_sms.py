@@ -231,7 +231,8 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         self.sending_to.add(answer.chat_id)
         try:
             for number in range(self.progress.get(name, 0) if name else 0, len(parts)):
-                await self.call("POST", "Messages.json", data=form | {"Body": parts[number]})
+                sent = await self.call("POST", "Messages.json", data=form | {"Body": parts[number]})
+                books[SMS].sent_since_fault.append(str(sent.get("sid")))
                 self.progress[name] = number + 1
                 if len(self.progress) > PROGRESS_MAX:
                     del self.progress[next(iter(self.progress))]
@@ -245,14 +246,16 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
 
     async def take_status(self, form: Json, about: Mapping[str, str]) -> None:
         chat = form["To"]
-        if form["MessageStatus"] == "delivered":
-            books[SMS].note_delivery()
-        if form["MessageStatus"] not in ("failed", "undelivered"):
+        if form["MessageStatus"] not in ("delivered", "failed", "undelivered"):
+            return
+        has_failed = form["MessageStatus"] != "delivered"
+        # A status can overtake the reply to its send. A delivery needs that reply to end a fault.
+        while chat in self.sending_to and (has_failed or books[SMS].account_fault()):
+            await asyncio.sleep(SEND_POLL_S)
+        if not has_failed:
+            books[SMS].note_receipt(form["MessageSid"])
             return
         mark = Mark(about["digest"], int(about["length"]), float(about["at"]))
-        # A status can overtake the reply to its send.
-        while chat in self.sending_to:
-            await asyncio.sleep(SEND_POLL_S)
         # Each part of an answer has a status, and the answer counts once.
         key = fingerprint(SMS, mark)
         if key in inbox().store.known:

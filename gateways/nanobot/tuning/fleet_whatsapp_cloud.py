@@ -181,6 +181,7 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         if key := part.metadata.get(BY_OWNER):
             message["biz_opaque_callback_data"] = key
         name = await self.graph.send(message)
+        books[CLOUD].sent_since_fault.append(name)
         remember(self.unconfirmed, name, part)
         quotes().note(name, Mark(*part.metadata[WHOLE]))
 
@@ -199,15 +200,17 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         ids = [str(status.get(it) or "") for it in ("recipient_id", "recipient_user_id")]
         chat = next(iter(holders(*ids)), name_of(ids[0] or ids[1]))
         key = fingerprint(CLOUD, status["id"])
-        if status["status"] in ("delivered", "read"):
-            self.unconfirmed.pop(status["id"], None)
-            books[CLOUD].note_delivery()
-            self.disproved = self.verdict
-        if status["status"] != "failed":
+        if status["status"] not in ("delivered", "read", "failed"):
             return
-        # A status can overtake the reply to its send.
-        while chat in self.sending_to:
+        has_failed = status["status"] == "failed"
+        # A status can overtake the reply to its send. A delivery needs that reply to end a fault.
+        while chat in self.sending_to and (has_failed or books[CLOUD].account_fault()):
             await asyncio.sleep(SEND_POLL_S)
+        if not has_failed:
+            self.unconfirmed.pop(status["id"], None)
+            if books[CLOUD].note_receipt(status["id"]):
+                self.disproved = self.verdict
+            return
         if key in inbox().store.known:
             return
         outbox = inbox().outbox
