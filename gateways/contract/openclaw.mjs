@@ -1,6 +1,6 @@
-// Tells the runner how to reach an OpenClaw. `nanobot.mjs` has the same exports.
+// Tells the runner how to reach an OpenClaw. `nanobot.mjs` has the same exports, but for `forgetArrivals`.
 import { randomUUID } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 
 import { callGateway } from "../../cluster-tests/gateways/openclaw/gateway.mjs";
@@ -106,4 +106,12 @@ export async function findStranger(stage, number) {
   const found = requests.find((it) => it.senderId.endsWith(number));
   const { channel, accountId, requestId } = found ?? {};
   return found && (() => call(stage, "channels.pairing.approve", { channel, accountId, requestId }));
+}
+
+/**
+ * Empties WhatsApp's inbox, because its guests would take the three places for strangers at the next start.
+ * @type {(stage: Stage) => void}
+ */
+export function forgetArrivals({ host }) {
+  rmSync(`${host.home}/.openclaw/fleet/whatsapp`, { recursive: true, force: true });
 }

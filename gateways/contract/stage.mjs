@@ -165,6 +165,7 @@ export class Stage {
     const { host, runtime } = this;
     if (host.child && isDeepStrictEqual(agent, this.agent)) return;
     if (host.child) await host.stop("SIGKILL");
+    if (agent.bot?.audience === "invited" && this.agent?.bot?.audience !== "invited") this.gateway.forgetArrivals?.(this);
     this.agent = agent;
     this.model.provider = agent.provider;
     await this.#openRoute();
