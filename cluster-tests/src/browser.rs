@@ -4,7 +4,10 @@ use std::{
     fs,
     io::{BufRead, BufReader, Write},
     path::Path,
-    process::{Child, ChildStdout, Command, Output, Stdio},
+    process::{Child, Command, Output, Stdio},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
+    thread,
+    time::{Duration, Instant},
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -17,10 +20,15 @@ use crate::{Cluster, checkout, until};
 const START: &str = "exec chromium --headless --no-sandbox --no-proxy-server --hide-scrollbars \
     --disable-background-networking --remote-debugging-pipe \"$@\" 3<&0 4>&1 >/dev/null 2>&1";
 
+/// Longest wait for the result of a call.
+const CALL_LIMIT: Duration = Duration::from_secs(240);
+/// Longest wait for the result of a glance at the page, which the caller repeats.
+const GLANCE_LIMIT: Duration = Duration::from_secs(20);
+
 /// A browser with one tab, beside the hosts of a cluster.
 pub struct Browser {
     process: Child,
-    answers: BufReader<ChildStdout>,
+    answers: Receiver<Vec<u8>>,
     session: Value,
     calls: u64,
     /// The exceptions and the violations of the page's security policy so far.
@@ -28,6 +36,10 @@ pub struct Browser {
     /// Longest wait for a text or a button, in seconds.
     pub patience: u64,
     _profile: TempDir,
+}
+
+fn evaluation(expression: &str) -> Value {
+    json!({"expression": expression, "returnByValue": true, "awaitPromise": true, "userGesture": true})
 }
 
 impl Browser {
@@ -38,7 +50,9 @@ impl Browser {
         command.args(["-c", START, "-"]).args(options);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let answers = BufReader::new(process.stdout.take().unwrap());
+        let messages = BufReader::new(process.stdout.take().unwrap()).split(0);
+        let (sender, answers) = mpsc::channel();
+        thread::spawn(move || messages.map_while(Result::ok).try_for_each(|it| sender.send(it)));
         let mut browser = Self {
             process,
             answers,
@@ -60,6 +74,12 @@ impl Browser {
 
     /// Calls a method of the protocol, and returns its result.
     pub fn call(&mut self, method: &str, params: &Value) -> Value {
+        self.call_within(CALL_LIMIT, method, params)
+            .unwrap_or_else(|| panic!("Chromium has not answered {method} within {CALL_LIMIT:?}"))
+    }
+
+    fn call_within(&mut self, limit: Duration, method: &str, params: &Value) -> Option<Value> {
+        let end: Instant = Instant::now() + limit;
         self.calls += 1;
         let mut call = json!({"id": self.calls, "method": method, "params": params});
         if !self.session.is_null() {
@@ -67,9 +87,12 @@ impl Browser {
         }
         write!(self.process.stdin.as_mut().unwrap(), "{call}\0").unwrap();
         loop {
-            let mut bytes = Vec::new();
-            self.answers.read_until(0, &mut bytes).unwrap();
-            assert_eq!(bytes.pop(), Some(0), "Chromium has ended");
+            let left: Duration = end.saturating_duration_since(Instant::now());
+            let bytes: Vec<u8> = match self.answers.recv_timeout(left) {
+                Ok(bytes) => bytes,
+                Err(RecvTimeoutError::Timeout) => return None,
+                Err(RecvTimeoutError::Disconnected) => panic!("Chromium has ended"),
+            };
             let mut message: Value = serde_json::from_slice(&bytes).unwrap();
             if message["method"] == "Runtime.exceptionThrown"
                 || message["params"]["entry"]["source"] == "security"
@@ -77,7 +100,7 @@ impl Browser {
                 self.errors.push(message.to_string());
             }
             if message["id"] == self.calls {
-                return message["result"].take();
+                return Some(message["result"].take());
             }
         }
     }
@@ -98,8 +121,14 @@ impl Browser {
 
     /// Returns the value of an expression of JavaScript.
     pub fn value(&mut self, expression: &str) -> Value {
-        let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true, "userGesture": true});
-        self.call("Runtime.evaluate", &params)["result"]["value"].take()
+        self.call("Runtime.evaluate", &evaluation(expression))["result"]["value"].take()
+    }
+
+    /// Returns the value of an expression, or null if no result comes. Chromium can lose a call
+    /// while the tab moves to the process of another site.
+    fn glance(&mut self, expression: &str) -> Value {
+        self.call_within(GLANCE_LIMIT, "Runtime.evaluate", &evaluation(expression))
+            .map_or(Value::Null, |mut result| result["result"]["value"].take())
     }
 
     /// Presses a key, such as `a` or `Enter`.
@@ -115,7 +144,7 @@ impl Browser {
 
     /// Returns true if the page shows a text now.
     pub fn shows(&mut self, text: &str) -> bool {
-        let shown = self.value("document.body.innerText");
+        let shown = self.glance("document.body.innerText");
         assert_eq!(self.errors, Vec::<String>::new());
         shown.as_str().is_some_and(|it| it.contains(text))
     }
@@ -131,7 +160,7 @@ impl Browser {
              }})"
         );
         until(self.patience, &format!("the field {label:?}"), || {
-            (self.value(&fill) == true).then_some(())
+            (self.glance(&fill) == true).then_some(())
         });
     }
 
@@ -143,7 +172,7 @@ impl Browser {
              && !it.matches(':disabled, [aria-disabled]') && !it.click())"
         );
         until(self.patience, &format!("the button {text:?}"), || {
-            (self.value(&click) == true).then_some(())
+            (self.glance(&click) == true).then_some(())
         });
     }
 
