@@ -178,7 +178,14 @@ const OF_FAULTS = {
   file_bytes_max: ({ stage }, limit) =>
     execFileSync("prlimit", [`--pid=${stage.host.child.pid}`, `--fsize=${limit}:`]),
   signal: ({ stage }, signal) => stage.host.child.kill(signal),
-  stop: ({ stage }, signal) => stage.host.stop(signal),
+  /** Fails if a node would have to kill the gateway. */
+  async stop({ stage: { host, runtime } }, signal) {
+    const { child } = host;
+    const killing = setTimeout(() => child.kill("SIGKILL"), (runtime.policy?.stop_timeout_s ?? 30) * 1000);
+    await host.stop(signal);
+    clearTimeout(killing);
+    assert.ok(signal === "SIGKILL" || child?.signalCode !== "SIGKILL", `the gateway has outlasted ${signal}`);
+  },
   copy: ({ stage }) => stage.host.takeCopy(),
   /** Loses the node, and with it all since the last copy. */
   cut: ({ stage: { host } }, { without }) =>

@@ -5,6 +5,7 @@ The library, which is written in Go, acknowledges by itself. So this channel has
 
 import os
 import re
+import threading
 from typing import Any
 
 from fleet_books import books
@@ -16,6 +17,7 @@ from fleet_store import warn
 
 CHANNEL: str = "nanobot.channels.whatsapp.runtime:WhatsAppChannel"
 DIRECT_SERVERS: tuple[str, ...] = ("s.whatsapp.net", "lid")
+THREADS_END_S: float = 5
 
 
 class WhatsApp(Service):
@@ -80,7 +82,25 @@ async def receive(original: Function, channel: Any, client: Any, event: Any) -> 
         books["whatsapp"].close_unless_taken(chat, event.Info.ID, fate)
 
 
+def exit_at_once() -> None:
+    warn(f"a thread has not ended within {THREADS_END_S} s, so the gateway exits without it")
+    os._exit(1)
+
+
+async def await_threads(original: Function, *arguments: Any) -> None:
+    """Limits the gateway's last wait, because the library's thread ignores a stop until a link."""
+    timer = threading.Timer(THREADS_END_S, exit_at_once)
+    # The end of another thread's loop is not the end of the gateway.
+    if threading.current_thread() is threading.main_thread():
+        timer.start()
+    try:
+        await original(*arguments)
+    finally:
+        timer.cancel()
+
+
 def guard() -> None:
     require_attributes(CHANNEL, "_started_at", "_processed_message_ids")
     replaces(CHANNEL, "_handle_neonize_message")(receive)
+    replaces("asyncio:BaseEventLoop", "shutdown_default_executor")(await_threads)
     services["whatsapp"] = WhatsApp()
