@@ -155,6 +155,7 @@ const OF_FAULTS = {
     };
   },
   remove: (_, file) => fs.rmSync(file, { recursive: true }),
+  rename: (_, [from, to]) => fs.renameSync(from, to),
   repeat: ({ channel }) => channel.repeat(),
   replay: ({ channel, guest }) => channel.replay(guest),
   /** Calls the port for webhooks without a signature. */

@@ -115,9 +115,13 @@ an empty HOME starts although an erasure is due:
   channels: [telegram]
   slow: {by: {openclaw: true}}
   steps:
-    - {stop: SIGTERM, remove: {by: {nanobot: "{home}/.nanobot", openclaw: "{home}/.openclaw"}}, erasure_due: true}
+    - stop: SIGTERM
+      rename: [&state {by: {nanobot: "{home}/.nanobot", openclaw: "{home}/.openclaw"}}, "{home}.aside"]
+      erasure_due: true
     - {start: {}, say: Q1, read: A1, settle: true}
     - {stop: SIGTERM, start: {}, transcript: ["guest: Q1", "bot: A1"]}
+    # Later scenes need the skills, and the link to WhatsApp.
+    - {stop: SIGTERM, remove: *state, rename: ["{home}.aside", *state], start: {}}
 
 an old conversation is forgotten, and its guest stays admitted:
   agent: *invited
