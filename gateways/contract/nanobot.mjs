@@ -1,7 +1,7 @@
 // Tells the runner how to reach a nanobot. `openclaw.mjs` has the same exports.
 import { execFile, execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { existsSync } from "node:fs";
+import { existsSync, globSync } from "node:fs";
 import { promisify } from "node:util";
 
 /**
@@ -119,6 +119,8 @@ export async function askIdle(stage) {
 /** @type {(stage: Stage, number: number) => Promise<(() => Promise<unknown>) | undefined>} */
 export async function findStranger(stage, number) {
   const { waiting } = (await exchange(stage, { type: "list_persons" }, "persons")).at(-1);
+  // A refused update of Telegram stays in HOME for a moment. After an admission, a restart would answer it.
+  if (globSync(".nanobot/inbox/[0-9]*/*.json", { cwd: stage.host.home }).length > 0) return undefined;
   const found = waiting.find((it) => it.sender_id.endsWith(number));
   return found && (() => exchange(stage, { type: "admit_person", id: found.code }, "admitted"));
 }
