@@ -7,7 +7,7 @@ use fleet_proto::v1::{
     cluster_service_client::ClusterServiceClient, node_service_client::NodeServiceClient,
 };
 use fleet_runtime::Config;
-use fleet_testbed::{Defect, Sickness, Testbed, agent_request, run_with, within};
+use fleet_testbed::{Defect, Sickness, Testbed, agent_request, http::Client, run_with, within};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -99,18 +99,24 @@ async fn has_moved(bed: &Testbed, agent: &str) -> Option<()> {
     bed.get_agent(agent).await.former_placement.map(drop)
 }
 
+/// Returns the node that `f/a` has left, and the program that has written to it.
+async fn fail_messages_until_the_move(bed: &mut Testbed) -> (usize, Client) {
+    bed.join(Role::Worker).await;
+    bed.create_fleet("f").await;
+    let first = bed.create_agent("f/a").await;
+    let app = program(bed, "app", GrantRole::Caller, "f").await;
+    wait_for(bed, "f/a", Reason::Serving).await;
+    for number in 0..3 {
+        chat(&app, "f/a", &format!("{number} fail"), json!({})).await.json(502);
+    }
+    within(20, "the move", async || has_moved(bed, "f/a").await).await;
+    (first, app)
+}
+
 #[test]
 fn an_agent_whose_messages_fail_moves_and_only_its_reply_blames_the_node() {
     run_with(impatient, async |bed| {
-        bed.join(Role::Worker).await;
-        bed.create_fleet("f").await;
-        let first = bed.create_agent("f/a").await;
-        let app = program(bed, "app", GrantRole::Caller, "f").await;
-        wait_for(bed, "f/a", Reason::Serving).await;
-        for number in 0..3 {
-            chat(&app, "f/a", &format!("{number} fail"), json!({})).await.json(502);
-        }
-        within(20, "the move", async || has_moved(bed, "f/a").await).await;
+        let (first, app) = fail_messages_until_the_move(bed).await;
         sleep(Duration::from_secs(40)).await;
         let problem = bed.problem("AGENT_MESSAGES_FAILING").await.unwrap();
         assert!(problem.message.ends_with("it has not replied since"), "{problem:?}");
@@ -127,15 +133,7 @@ fn an_agent_whose_messages_fail_moves_and_only_its_reply_blames_the_node() {
 fn a_sickness_explains_the_failures_on_its_node_even_after_the_repair() {
     for stage in ["sick", "on probation", "sound"] {
         run_with(impatient, async |bed| {
-            bed.join(Role::Worker).await;
-            bed.create_fleet("f").await;
-            let first = bed.create_agent("f/a").await;
-            let app = program(bed, "app", GrantRole::Caller, "f").await;
-            wait_for(bed, "f/a", Reason::Serving).await;
-            for number in 0..3 {
-                chat(&app, "f/a", &format!("{number} fail"), json!({})).await.json(502);
-            }
-            within(20, "the move", async || has_moved(bed, "f/a").await).await;
+            let (first, app) = fail_messages_until_the_move(bed).await;
             bed.node(first).set_sickness(Sickness { is_disk_full: true, ..Sickness::default() });
             within(60, "the sickness", async || bed.problem("NODE_SICK").await).await;
             if stage != "sick" {
