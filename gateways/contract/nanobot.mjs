@@ -1,7 +1,7 @@
 // Tells the runner how to reach a nanobot. `openclaw.mjs` has the same exports.
 import { execFile, execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { existsSync, globSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { promisify } from "node:util";
 
 /**
@@ -116,11 +116,21 @@ export async function askIdle(stage) {
   return { job_in_s: at_ms && (at_ms - Date.now()) / 1000, busy: detail };
 }
 
+/**
+ * A bot of Telegram has a folder in the inbox, whose name begins with its number.
+ * @type {(inbox: string) => boolean}
+ */
+function hasTelegramUpdates(inbox) {
+  if (!existsSync(inbox)) return false;
+  const bots = readdirSync(inbox, { withFileTypes: true }).filter((it) => it.isDirectory() && /^\d/.test(it.name));
+  return bots.some((bot) => readdirSync(`${inbox}/${bot.name}`).some((it) => it.endsWith(".json")));
+}
+
 /** @type {(stage: Stage, number: number) => Promise<(() => Promise<unknown>) | undefined>} */
 export async function findStranger(stage, number) {
   const { waiting } = (await exchange(stage, { type: "list_persons" }, "persons")).at(-1);
   // A refused update of Telegram stays in HOME for a moment. After an admission, a restart would answer it.
-  if (globSync(".nanobot/inbox/[0-9]*/*.json", { cwd: stage.host.home }).length > 0) return undefined;
+  if (hasTelegramUpdates(`${stage.host.home}/.nanobot/inbox`)) return undefined;
   const found = waiting.find((it) => it.sender_id.endsWith(number));
   return found && (() => exchange(stage, { type: "admit_person", id: found.code }, "admitted"));
 }
