@@ -6,6 +6,7 @@ mod tests;
 use std::{
     collections::BTreeMap,
     fs::File,
+    hash::{BuildHasher, RandomState},
     io,
     sync::{
         Arc, Mutex, MutexGuard,
@@ -22,10 +23,17 @@ use fleet_types::{AgentId, Gap, Numbering, Owner, StateNumber};
 
 use crate::homes::{demands::Run, table::NodeHomes};
 
+/// Number of locks that the HOMEs of a node share for their files.
+const FILE_LOCKS: usize = 32;
+
 /// The numberings of all HOMEs, as they are on disk.
 #[derive(Default)]
 pub(crate) struct Numbers {
+    /// Nobody holds this lock while waiting for the disk, because every report of the node needs it.
     all: Mutex<BTreeMap<AgentId, Numbering>>,
+    /// Whoever reads or writes the file of a HOME holds one of these until `all` has the result.
+    file_locks: [Mutex<()>; FILE_LOCKS],
+    lock_chooser: RandomState,
     /// For each HOME, the generation and epoch whose first acknowledgement is noted on disk.
     noted: Mutex<BTreeMap<AgentId, StateNumber>>,
     /// The node's epoch. No node may read a HOME before the leader has named the epoch.
@@ -41,6 +49,11 @@ impl Numbers {
         self.noted.lock().expect("no holder panics")
     }
 
+    fn lock_file(&self, agent: &AgentId) -> MutexGuard<'_, ()> {
+        let chosen: usize = self.lock_chooser.hash_one(agent) as usize % FILE_LOCKS;
+        self.file_locks[chosen].lock().expect("no holder panics")
+    }
+
     pub(crate) fn set_epoch(&self, epoch: u64) {
         self.epoch.store(epoch, Relaxed);
     }
@@ -52,11 +65,28 @@ impl Numbers {
     /// Reads the numbering of a HOME again. This blocks.
     pub(super) fn reread(&self, agent: &AgentId, store: &HomeStore) {
         self.noted().remove(agent);
-        let mut all = self.all();
+        let _file_lock = self.lock_file(agent);
         match store.numbering() {
-            Some(numbering) => all.insert(agent.clone(), numbering),
-            None => all.remove(agent),
+            Some(numbering) => self.all().insert(agent.clone(), numbering),
+            None => self.all().remove(agent),
         };
+    }
+
+    /// Changes the numbering of a HOME, and returns the written file, unsynced. This blocks.
+    fn change<T>(
+        &self,
+        agent: &AgentId,
+        store: &HomeStore,
+        change: impl FnOnce(&mut Numbering) -> T,
+    ) -> io::Result<(T, File)> {
+        let _file_lock = self.lock_file(agent);
+        let mut numbering: Numbering =
+            self.all().get(agent).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let result: T = change(&mut numbering);
+        let written: io::Result<File> = store.write_numbering(&numbering);
+        // Reports name an acknowledgement even if the disk has refused the file.
+        self.all().insert(agent.clone(), numbering);
+        Ok((result, written?))
     }
 
     /// Returns the number of a HOME of `generation`.
@@ -104,10 +134,7 @@ impl Numbers {
         store: &HomeStore,
         generation: u64,
     ) -> io::Result<(StateNumber, File)> {
-        let mut all = self.all();
-        let numbering: &mut Numbering = all.get_mut(agent).ok_or(io::ErrorKind::NotFound)?;
-        let number: StateNumber = numbering.next(self.present(generation));
-        Ok((number, store.write_numbering(numbering)?))
+        self.change(agent, store, |numbering| numbering.next(self.present(generation)))
     }
 
     /// Writes to disk that an acknowledgement leaves a HOME. This blocks.
@@ -117,12 +144,7 @@ impl Numbers {
         store: &HomeStore,
         present: StateNumber,
     ) -> io::Result<()> {
-        let file: File = {
-            let mut all = self.all();
-            let numbering: &mut Numbering = all.get_mut(agent).ok_or(io::ErrorKind::NotFound)?;
-            numbering.acknowledge(present);
-            store.write_numbering(numbering)?
-        };
+        let ((), file) = self.change(agent, store, |numbering| numbering.acknowledge(present))?;
         file.sync_data()?;
         self.noted().insert(agent.clone(), present);
         Ok(())

@@ -1,6 +1,13 @@
 //! Opens the files as release 0.7.0 writes them, and offers their states to the leader's choices.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{
+    fs,
+    io::Write,
+    process::Command,
+    sync::{Arc, mpsc},
+    thread,
+    time::Duration,
+};
 
 use fleet_client::Identity;
 use fleet_proto::{convert::host::state_number, error::reason, home::SyncStart, host::Assignment};
@@ -74,6 +81,45 @@ async fn the_first_acknowledgement_of_an_epoch_outlasts_the_daemon() {
     boot(&disk, 7).note_acknowledgement(&(agent(), 1)).await;
     let report = boot(&disk, 8).reports().remove(0);
     assert_eq!((report.acknowledged_epoch, report.acknowledged_round), (7, 1));
+}
+
+#[tokio::test]
+async fn a_number_that_waits_for_the_disk_holds_no_report_back() {
+    let disk = disk_with(&HOME);
+    let homes = boot(&disk, 6);
+    let round = |homes: &NodeHomes| homes.reports().remove(0).round;
+    // A pipe in place of the label stands for a disk that answers only when the test says so.
+    let label = disk.path().join("fleets/.homes/f/a/home.json");
+    fs::remove_file(&label).unwrap();
+    assert!(Command::new("mkfifo").arg(&label).status().unwrap().success());
+    let (sender, reported) = mpsc::channel();
+    let during = thread::scope(|scope| {
+        scope.spawn(|| homes.numbers.next(&agent(), &homes.of(&agent()), 1).unwrap());
+        let mut pipe = fs::File::options().write(true).open(&label).unwrap();
+        scope.spawn(|| sender.send(round(&homes)));
+        let during = reported.recv_timeout(Duration::from_secs(20));
+        pipe.write_all(HOME[0].1.as_bytes()).unwrap();
+        during
+    });
+    assert_eq!((during, round(&homes)), (Ok(2), 3), "a report has only written numbers");
+}
+
+#[tokio::test]
+async fn rounds_and_readings_at_the_same_time_repeat_no_number() {
+    let disk = disk_with(&HOME);
+    let homes = boot(&disk, 6);
+    let store = homes.of(&agent());
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                for _ in 0..200 {
+                    homes.numbers.next(&agent(), &store, 1).unwrap();
+                    homes.numbers.reread(&agent(), &store);
+                }
+            });
+        }
+    });
+    assert_eq!(store.numbering().unwrap().last, number(6, 802));
 }
 
 #[tokio::test]
