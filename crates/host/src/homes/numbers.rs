@@ -49,6 +49,7 @@ impl Numbers {
         self.noted.lock().expect("no holder panics")
     }
 
+    #[expect(clippy::cast_possible_truncation, reason = "any bits of the hash will do")]
     fn lock_file(&self, agent: &AgentId) -> MutexGuard<'_, ()> {
         let chosen: usize = self.lock_chooser.hash_one(agent) as usize % FILE_LOCKS;
         self.file_locks[chosen].lock().expect("no holder panics")
