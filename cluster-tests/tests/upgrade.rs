@@ -10,7 +10,7 @@ use cluster_tests::{Cluster, Said, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
 /// Commit of the last release. Only slow tests may use another release.
-pub const LAST_RELEASE: &str = "ee016ab";
+pub const LAST_RELEASE: &str = "2d8ede4";
 /// Version of the apply rules of the last release.
 const LAST_RULES: u32 = 12;
 /// Commit of the last release without allowed hosts, and without a CA for backups.
