@@ -25,7 +25,7 @@ fn cluster() -> (Cluster, String) {
 }
 
 fn create(cluster: &Cluster, file: &Path) {
-    cluster.ok(&["backup", "create", file.to_str().expect("a path")]);
+    cluster.ok(&["backup", "export-state", file.to_str().expect("a path")]);
 }
 
 /// Writes a changed backup.
@@ -91,7 +91,7 @@ fn a_full_disk_leaves_the_earlier_backup() {
     create(&cluster, &file);
     let whole = fs::read(&file).unwrap();
     fs::write(folder.path().join("filler"), vec![0; 64 << 10]).unwrap_err();
-    let refused = cluster.cli(&["backup", "create", file.to_str().unwrap()]);
+    let refused = cluster.cli(&["backup", "export-state", file.to_str().unwrap()]);
     let (left, now) = (fs::read_dir(folder.path()).unwrap().count(), fs::read(&file).unwrap());
     assert!(Command::new("umount").arg(mounted).status().unwrap().success());
     assert!(refused.code == 1 && refused.err.contains("No space left"), "{refused:?}");
@@ -107,7 +107,7 @@ fn a_voter_makes_a_backup_by_itself() {
     assert!(!before.to_string().contains("BACKUP_OLD"), "{before}");
     // Only the data directory of this host is its own, so the backup goes there.
     let file = "/var/lib/fleet-cluster/daily.backup";
-    let said = cluster.on(1, &["backup", "create", file], "");
+    let said = cluster.on(1, &["backup", "export-state", file], "");
     assert_eq!(said.code, 0, "{said:?}");
     assert!(!said.err.contains("warning"), "the cluster notes the backup: {said:?}");
     assert!(cluster.folder(1, "data").join("daily.backup").exists());

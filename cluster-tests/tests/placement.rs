@@ -59,12 +59,12 @@ fn agents_that_could_not_survive_a_loss_are_refused_and_room_is_shown() {
     let torn =
         create(&cluster, "f/d", &["--node-label", "rack=a", "--spread-by", "rack", "--no-wait"]);
     assert!(torn.err.contains("CONSTRAINTS_CONTRADICT"), "{torn:?}");
-    let bad = create(&cluster, "f/d", &["--runtime-version", "new", "--no-wait"]);
+    let bad = create(&cluster, "f/d", &["--min-version", "new", "--no-wait"]);
     assert!(bad.err.contains("VERSION_INVALID") && bad.err.contains("2026.9.6"), "{bad:?}");
     let old = create(
         &cluster,
         "f/d",
-        &["--runtime-version", "3.1", "--ports", "1", "--no-wait", "--allow-overcommit"],
+        &["--min-version", "3.1", "--ports", "1", "--no-wait", "--allow-overcommit"],
     );
     assert_eq!(old.code, 0, "{old:?}");
     let why = cluster.ok(&["agent", "explain", "f/d"]);

@@ -275,7 +275,7 @@ fn a_new_machine_continues_from_a_backup_and_the_worker_comes_back() {
     let code = cluster.on(1, &["backup", "code"], "").out.trim().to_owned();
     let file = cluster.shared().join("shop.backup");
     let file = file.to_str().unwrap();
-    cluster.ok(&["backup", "create", file]);
+    cluster.ok(&["backup", "export-state", file]);
     cluster.add_hosts(5);
 
     let context = cluster.context();
