@@ -6,8 +6,17 @@
 /// Newest version of the apply logic that this build knows.
 ///
 /// Raise it when a command's effect on the state changes. Old log entries keep the version that
-/// they were written with. Versions up to 12 are released, so their effects never change.
-pub const RULES: u32 = 13;
+/// they were written with. Versions up to 13 are released, so their effects never change.
+pub const RULES: u32 = 14;
+/// Version of the last release. Every running node knows it, and no new entry has an older one.
+pub const OLDEST_PEER: u32 = 13;
+/// Name of the release with the version [`OLDEST_PEER`].
+pub const OLDEST_PEER_RELEASE: &str = "0.7.0";
+
+/// First version that stores a fleet's `trials_ignore_chats` and a route's
+/// `refusals_skip_fallbacks`, and that migrates the cluster's settings to these keys.
+pub const RULES_OF_SETTINGS_AS_KEYS: u32 = 14;
+
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 /// First version that stores where the HOMEs of deleted agents are.
@@ -273,6 +282,9 @@ pub const RULES_OF_COMPRESSED_FILES: u32 = 13;
 /// First version that holds tasks and the calls of a bot's tools until an approval, and that stores
 /// the right to approve.
 pub const RULES_OF_APPROVALS: u32 = 13;
+
+/// First version that a leader writes although a stopped voter has reported an older one.
+pub(crate) const RULES_OF_COLD_UPGRADES: u32 = 13;
 
 /// First version that remembers the erasures of guests.
 pub const RULES_OF_ERASURES: u32 = 13;

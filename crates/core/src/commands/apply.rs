@@ -9,12 +9,12 @@ use fleet_types::{Epoch, FleetName, NodeId, Revision, Timestamp};
 use crate::{
     commands::{
         self, Admission, AgentDraft, Command, Context, CreateAgents, CreateAll, InstalledRuntimes,
-        RegisterNode,
+        RegisterNode, replay::settings,
     },
     model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
     rules::{
-        RULES, RULES_OF_CLAIMS, RULES_OF_COMPATIBILITY, RULES_OF_REQUEST_TIMES, RULES_OF_SHARES,
+        RULES, RULES_OF_CLAIMS, RULES_OF_REQUEST_TIMES, RULES_OF_SETTINGS_AS_KEYS, RULES_OF_SHARES,
     },
     state::State,
 };
@@ -80,10 +80,13 @@ pub fn apply_by(
     }
     state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };
-    let earlier_rules = (rules < RULES_OF_COMPATIBILITY).then(|| rules.max(state.rules()));
+    let earlier_rules: Option<u32> = settings::rules_before_upgrade(state, rules);
     let outcome = command.operation.behaviour().apply(state, context)?;
     if let Some(earlier_rules) = earlier_rules {
-        state.keep_earlier_behaviours(earlier_rules, revision);
+        settings::store(state, earlier_rules, revision);
+    }
+    if rules >= RULES_OF_SETTINGS_AS_KEYS {
+        settings::migrate(state, context.now());
     }
     if rules >= RULES_OF_CLAIMS {
         commands::rollouts::claim_fleets::note(state, command, revision);

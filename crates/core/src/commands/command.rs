@@ -8,6 +8,7 @@ use crate::{
     commands::{Operation, Outcome},
     model::AuditNote,
     rejection::Rejection,
+    rules::OLDEST_PEER,
     state::{Moment, State},
 };
 
@@ -58,7 +59,9 @@ impl Context {
 /// The behaviour of an [`Operation`].
 pub(crate) trait Apply {
     /// Returns the oldest rules version whose voters can read this command with all its content.
-    fn min_rules(&self) -> u32;
+    fn min_rules(&self) -> u32 {
+        OLDEST_PEER
+    }
 
     /// Checks everything first, and then changes the state, so that a refusal changes nothing.
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection>;

@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod homes;
 pub(crate) mod hosting;
+mod replay;
 pub(crate) mod rollouts;
 pub(crate) mod tasks;
 mod weight;
@@ -60,7 +61,6 @@ pub use cluster::{
     reseal::{Reseal, Resealed},
     revoke_lease::RevokeLease,
     revoke_token::RevokeToken,
-    set_compatibility::SetCompatibility,
     set_health::SetHealth,
     set_move_policy::SetMovePolicy,
     set_node_address::SetNodeAddress,
@@ -88,11 +88,11 @@ pub use hosting::{
     purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging},
     record_erasure::RecordErasure,
     record_usage::RecordUsage,
-    separate_fleets::SeparateFleets,
     shares::check_port_share,
     site::{SetLoginSession, SetSite},
     suspension::{SetSuspension, check_not_suspended},
 };
+pub use replay::{separate_fleets::SeparateFleets, set_compatibility::SetCompatibility};
 pub use rollouts::{
     change_fleet::{ChangeFleet, ChangedAgent, Rehearsed, keep_version, latest_change},
     claim_fleets::{ClaimFleets, WantedClaim},

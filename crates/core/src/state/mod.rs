@@ -17,7 +17,6 @@ pub(crate) mod audit;
 mod backups;
 mod bundles;
 pub(crate) mod changes;
-mod compatibility;
 pub(crate) mod digest;
 pub(crate) mod events;
 pub(crate) mod fleet_draft;

@@ -127,6 +127,7 @@ impl From<Route> for v1::ModelRoute {
             port: route.port.unwrap_or(0),
             wait_for_copy: route.wait_for_copy,
             idempotent: route.idempotent,
+            refusals_skip_fallbacks: false,
         }
     }
 }

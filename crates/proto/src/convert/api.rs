@@ -210,6 +210,7 @@ fn fleet_definition(
         allowed_hosts: spec.models.defaults.allowed_hosts.as_ref().map(allowed_hosts::show),
         limits: bounds::default_limits(spec.models.defaults.limits),
         chat_repeats: v1::ChatRepeats::from(spec.models.repeats_chats).into(),
+        trials_ignore_chats: spec.models.trials_ignore_chats,
         currency: spec.models.currency.clone(),
         contact: spec.models.contact.clone(),
         callers: spec.models.callers.iter().map(ToString::to_string).collect(),

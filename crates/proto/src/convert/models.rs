@@ -198,6 +198,7 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
         defaults: super::bounds::parse_defaults(fleet)?,
         callers,
         repeats_chats: crate::v1::ChatRepeats::parse("fleet.chat_repeats", fleet.chat_repeats)?,
+        trials_ignore_chats: fleet.trials_ignore_chats,
         currency: super::hosting::parse_currency(&fleet.currency)?,
         contact: super::hosting::parse_notice("fleet.contact", &fleet.contact)?,
     })

@@ -531,6 +531,10 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
             ("NODE_SCHEDULING", what.into())
         }
         EventKind::FleetPurged { fleet } => ("FLEET_PURGED", format!("fleet {fleet} purged")),
+        EventKind::SettingsMigrated { settings } => {
+            let names: String = settings.join(", ");
+            ("SETTINGS_MIGRATED", format!("the upgrade has ended {names}; see the upgrade notes"))
+        }
         EventKind::NodeRemoved { name } => {
             ("NODE_REMOVED", format!("{name} removed").trim().into())
         }

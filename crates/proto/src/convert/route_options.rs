@@ -64,6 +64,7 @@ pub(super) fn show(options: &RouteOptions) -> v1::ModelRoute {
         port: options.port.into(),
         wait_for_copy: options.wait_for_copy,
         idempotent: options.idempotent,
+        refusals_skip_fallbacks: options.refusals_skip_fallbacks,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
         ..v1::ModelRoute::default()
     }
@@ -128,6 +129,7 @@ fn check_tcp(route: &v1::ModelRoute) -> Result<u16, Mistake> {
         ("proxy_secret", route.proxy_secret.is_empty()),
         ("provider", route.provider.is_empty()),
         ("idempotent", !route.idempotent),
+        ("refusals_skip_fallbacks", !route.refusals_skip_fallbacks),
     ] {
         require(is_unset, key, "has no effect with `api: tcp`: leave it out")?;
     }
@@ -159,6 +161,7 @@ fn check_plain(route: &v1::ModelRoute) -> Result<(), Mistake> {
     }
     let why = "has no effect with `api: http`: leave it out";
     require(route.fallback.is_empty(), "fallback", why)?;
+    require(!route.refusals_skip_fallbacks, "refusals_skip_fallbacks", why)?;
     require(route.timeout_seconds == 0, "timeout_seconds", why)?;
     require(route.allowed_models.is_empty(), "allowed_models", why)?;
     let form = "write methods and a path below `url`, like \"GET POST /repos/*/issues\" or \
@@ -275,6 +278,7 @@ fn read(route: &v1::ModelRoute) -> Result<RouteOptions, Mistake> {
         port,
         wait_for_copy: route.wait_for_copy,
         idempotent: route.idempotent,
+        refusals_skip_fallbacks: route.refusals_skip_fallbacks,
         proxy_secret: proxy_secret.map(|it| secret_name("proxy_secret", &it)).transpose()?,
     })
 }

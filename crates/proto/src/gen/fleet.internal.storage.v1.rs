@@ -2812,7 +2812,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214, 1320, 1330"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 1400, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214, 1320, 1330"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2860,6 +2860,9 @@ pub mod event_record {
         /// The fleet of this name was purged.
         #[prost(string, tag = "450")]
         FleetPurged(::prost::alloc::string::String),
+        /// An upgrade has ended settings of the cluster. Since rules 14.
+        #[prost(message, tag = "1400")]
+        SettingsMigrated(super::SettingsMigrated),
         /// The node's role changed.
         #[prost(message, tag = "20")]
         RoleChanged(super::RoleChanged),
@@ -3801,6 +3804,9 @@ pub struct Models {
     /// Says whether chats are repeated after a lost reply; absent if the fleet does not choose.
     #[prost(bool, optional, tag = "700")]
     pub repeats_chats: ::core::option::Option<bool>,
+    /// True if failed chats stop no change. Since rules 14.
+    #[prost(bool, tag = "701")]
+    pub trials_ignore_chats: bool,
     /// Code of the currency of prices and budgets, or empty.
     #[prost(string, tag = "830")]
     pub currency: ::prost::alloc::string::String,
@@ -3816,6 +3822,23 @@ impl ::prost::Name for Models {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Models".into()
+    }
+}
+/// The settings of a cluster that an upgrade has ended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettingsMigrated {
+    /// Names of the settings that were on.
+    #[prost(string, repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SettingsMigrated {
+    const NAME: &'static str = "SettingsMigrated";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SettingsMigrated".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SettingsMigrated".into()
     }
 }
 /// The way to a provider of models.
@@ -3909,6 +3932,9 @@ pub struct RouteOptions {
     /// True if the server honours `Idempotency-Key`.
     #[prost(bool, tag = "33")]
     pub idempotent: bool,
+    /// True if a refused request goes to no fallback. Since rules 14.
+    #[prost(bool, tag = "34")]
+    pub refusals_skip_fallbacks: bool,
 }
 impl ::prost::Name for RouteOptions {
     const NAME: &'static str = "RouteOptions";

@@ -86,6 +86,10 @@ pub struct ModelRoute {
     /// API_TCP.
     #[prost(bool, tag = "25")]
     pub idempotent: bool,
+    /// True if a request that the provider refuses as invalid goes back to the agent, and to no
+    /// fallback. Not for API_HTTP and API_TCP.
+    #[prost(bool, tag = "26")]
+    pub refusals_skip_fallbacks: bool,
 }
 /// Nested message and enum types in `ModelRoute`.
 pub mod model_route {
@@ -1161,6 +1165,10 @@ pub struct Fleet {
     /// Choice for chats that state no `repeats`. A change applies at once, and restarts no agent.
     #[prost(enumeration = "ChatRepeats", tag = "700")]
     pub chat_repeats: i32,
+    /// True if failed chats neither stop a change of the fleet nor fail an apply. A change applies at
+    /// once, and restarts no agent.
+    #[prost(bool, tag = "701")]
+    pub trials_ignore_chats: bool,
     /// The most that the fleet may use; absent for a fleet without bounds.
     ///
     /// With bounds, only an admin may delete the fleet, or change `bounds`, `models`, the secrets of
@@ -26301,7 +26309,7 @@ pub struct Event {
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
     /// CONDITION_BEGAN, CONDITION_ENDED, NODE_PROBATION,
     /// LEADER_ELECTED, DAEMON_STARTED, NODE_REBOOTED, CLOCK_STEPPED,
-    /// FLEET_PURGED, ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
+    /// FLEET_PURGED, SETTINGS_MIGRATED, ROLE_CHANGED, PORTS_QUARANTINED or PORTS_RELEASED.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// Description of the event and its cause, in words.

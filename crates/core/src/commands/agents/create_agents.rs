@@ -13,7 +13,7 @@ use crate::{
     capacity::Dimension,
     commands::{
         Admission, Apply, Context, Outcome, agents::admission, hosting::bounds,
-        rollouts::single_change,
+        replay::single_change,
     },
     model::{
         Agent, AgentSpec, ChangeState, CopyList, Desired, Evidence, HomeMode, Lifecycle, Rollout,

@@ -16,7 +16,6 @@ pub(crate) mod remove_node;
 pub(crate) mod reseal;
 pub(crate) mod revoke_lease;
 pub(crate) mod revoke_token;
-pub(crate) mod set_compatibility;
 pub(super) mod set_health;
 pub(crate) mod set_move_policy;
 pub(crate) mod set_node_address;

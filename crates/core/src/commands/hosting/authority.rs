@@ -51,6 +51,7 @@ fn check_models(fleet: &FleetName, old: &Models, new: &Models) -> Result<(), Rej
         callers: old.callers.clone(),
         defaults: old.defaults.clone(),
         repeats_chats: old.repeats_chats,
+        trials_ignore_chats: old.trials_ignore_chats,
         ..new.clone()
     };
     let spec = |models: Models| FleetSpec { models, ..FleetSpec::default() };

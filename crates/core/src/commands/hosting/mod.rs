@@ -6,7 +6,6 @@ pub(super) mod edit_bot;
 pub(super) mod purge_fleet;
 pub(super) mod record_erasure;
 pub(crate) mod record_usage;
-pub(crate) mod separate_fleets;
 pub(super) mod shares;
 pub(super) mod site;
 pub(super) mod suspension;

@@ -16,7 +16,8 @@ use crate::{
     commands::{
         Apply, Context, Outcome,
         agents::{create_agents, create_fleet},
-        rollouts::{edit::Edit, single_change},
+        replay::single_change,
+        rollouts::edit::Edit,
     },
     model::{
         Agent, AgentSpec, ChangeState, Desired, FieldCost, Fleet, FleetSpec, Lifecycle, Models,

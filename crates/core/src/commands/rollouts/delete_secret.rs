@@ -3,7 +3,7 @@
 use fleet_types::{FleetName, SecretName};
 
 use crate::{
-    commands::{Apply, Context, Outcome, rollouts::single_change},
+    commands::{Apply, Context, Outcome, replay::single_change},
     rejection::Rejection,
     rules::RULES_OF_SECRETS,
     state::State,

@@ -8,6 +8,5 @@ pub(crate) mod delete_secret;
 pub(crate) mod edit;
 pub(crate) mod roll_agents;
 pub(crate) mod set_secret;
-pub(crate) mod single_change;
 pub(crate) mod steer_change;
 pub(crate) mod store_bundles;

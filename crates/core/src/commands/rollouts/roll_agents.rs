@@ -8,7 +8,7 @@ use alloc::{string::String, vec::Vec};
 use fleet_types::{AgentId, NodeId, Revision};
 
 use crate::{
-    commands::{Apply, Context, Outcome, agents::evict_agents, rollouts::single_change},
+    commands::{Apply, Context, Outcome, agents::evict_agents, replay::single_change},
     model::{Cause, ChangeState, Cost, EventKind},
     rejection::Rejection,
     rules::{RULES_OF_CHANGES, RULES_OF_LIVE_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},

@@ -11,9 +11,7 @@ use fleet_types::{FleetName, SecretName, limits::FLEET_SECRETS_BYTES_MAX};
 
 use crate::{
     commands::{
-        Apply, Context, Outcome,
-        hosting::shares,
-        rollouts::{edit::Edit, single_change},
+        Apply, Context, Outcome, hosting::shares, replay::single_change, rollouts::edit::Edit,
     },
     model::Secret,
     rejection::Rejection,

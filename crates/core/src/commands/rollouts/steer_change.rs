@@ -6,9 +6,8 @@ use fleet_types::{AgentId, FleetName, Revision, SecretName, Timestamp};
 
 use crate::{
     commands::{
-        Apply, Context, Outcome, Rehearsed,
-        agents::evict_agents,
-        rollouts::{edit::Edit, single_change},
+        Apply, Context, Outcome, Rehearsed, agents::evict_agents, replay::single_change,
+        rollouts::edit::Edit,
     },
     model::{Agent, AgentSpec, Cause, ChangeState, EventKind, Fleet, Parts, Rollout},
     rejection::Rejection,

@@ -3,7 +3,7 @@
 //! Events are part of the state, so that they survive a change of the leader. The state keeps a
 //! limited number of them.
 
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 
 use fleet_types::{AgentId, Epoch, Generation, NodeId, PortBlock, Revision, Timestamp};
 
@@ -206,6 +206,11 @@ pub enum EventKind {
         /// Name of the fleet.
         fleet: fleet_types::FleetName,
     },
+    /// An upgrade has ended settings of the cluster. The event has no node and no agent.
+    SettingsMigrated {
+        /// Names of the settings that were on.
+        settings: Vec<String>,
+    },
     /// The node was removed.
     NodeRemoved {
         /// Name of the removed node; empty in old events.
@@ -322,6 +327,7 @@ impl EventKind {
             | Self::NodeScheduling { .. }
             | Self::NodeRemoved { .. }
             | Self::FleetPurged { .. }
+            | Self::SettingsMigrated { .. }
             | Self::RoleChanged { .. }
             | Self::NodeHeld { .. }
             | Self::HoldEnded
@@ -336,8 +342,6 @@ impl EventKind {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
     use fleet_types::limits::EVENTS_MAX;
 
     use super::*;

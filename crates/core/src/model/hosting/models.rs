@@ -51,6 +51,11 @@ pub struct ModelRoute {
 }
 
 impl ModelRoute {
+    /// Returns whether the route leads to any server of HTTP or TCP, and to no model.
+    pub fn is_plain(&self) -> bool {
+        matches!(self.api, ModelApi::Http | ModelApi::Tcp)
+    }
+
     /// Returns the secrets of the key, of headers and of the proxy.
     pub fn secrets(&self) -> impl Iterator<Item = &SecretName> {
         self.secret.iter().chain(self.options.secrets())
@@ -76,8 +81,12 @@ pub struct Models {
     pub bounds: Option<Bounds>,
     /// Network and limits for agents that do not state their own.
     pub defaults: AgentDefaults,
-    /// Says whether chats are repeated after a lost reply; none for the cluster's default.
+    /// Says whether chats are repeated after a lost reply; none for the default. Read it with
+    /// `State::repeats_chats`.
     pub repeats_chats: Option<bool>,
+    /// True if failed chats neither hold a change up nor put it back. Read it with
+    /// `State::trials_ignore_chats`.
+    pub trials_ignore_chats: bool,
     /// Code of the currency of prices and budgets, such as `EUR`; may be empty.
     pub currency: String,
     /// The way in which the owner reaches the operator; may be empty.
@@ -101,6 +110,11 @@ impl Models {
             .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
             .max(needed_if(self.repeats_chats.is_some(), RULES_OF_CHAT_REPEATS))
             .max(needed_if(!self.currency.is_empty() || !self.contact.is_empty(), RULES_OF_HOSTING))
+            .max(needed_if(self.trials_ignore_chats, crate::rules::RULES_OF_SETTINGS_AS_KEYS))
+            .max(needed_if(
+                self.routes.values().any(|route| route.options.refusals_skip_fallbacks),
+                crate::rules::RULES_OF_SETTINGS_AS_KEYS,
+            ))
     }
 
     /// Returns whether a route states its provider.
@@ -120,7 +134,7 @@ impl Models {
 
     /// Returns the routes that lead to any server of HTTP or TCP, and to no model.
     pub fn plain_routes(&self) -> impl Iterator<Item = (&RouteName, &ModelRoute)> {
-        self.routes.iter().filter(|(_, route)| matches!(route.api, ModelApi::Http | ModelApi::Tcp))
+        self.routes.iter().filter(|(_, route)| route.is_plain())
     }
 
     /// Returns the routes that use a secret.

@@ -39,6 +39,9 @@ pub struct RouteOptions {
     pub wait_for_copy: Option<bool>,
     /// True if the server carries out requests with the same `Idempotency-Key` only once.
     pub idempotent: bool,
+    /// True if a request that the provider refuses as invalid goes to no fallback. Read it with
+    /// `State::refusals_skip_fallbacks`.
+    pub refusals_skip_fallbacks: bool,
 }
 
 impl RouteOptions {

@@ -293,6 +293,7 @@ impl Parts for FleetSpec {
             bounds,
             defaults,
             repeats_chats,
+            trials_ignore_chats,
             currency,
             contact,
         } = models;
@@ -314,6 +315,8 @@ impl Parts for FleetSpec {
         chooser.map("fleet.prices", &mut prices.0, &other.models.prices.0);
         chooser.field("fleet.callers", callers, &other.models.callers);
         chooser.field("fleet.chat_repeats", repeats_chats, &other.models.repeats_chats);
+        let ignores_chats: &bool = &other.models.trials_ignore_chats;
+        chooser.field("fleet.trials_ignore_chats", trials_ignore_chats, ignores_chats);
         chooser.field("fleet.currency", currency, &other.models.currency);
         chooser.field("fleet.contact", contact, &other.models.contact);
     }
@@ -346,6 +349,7 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "spec.description",
         "fleet.callers",
         "fleet.chat_repeats",
+        "fleet.trials_ignore_chats",
         "fleet.currency",
         "fleet.contact",
         "fleet.bounds",

@@ -88,6 +88,9 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
             Wire::NodeScheduling(put_schedulable(*schedulable))
         }
         EventKind::FleetPurged { fleet } => Wire::FleetPurged(fleet.to_string()),
+        EventKind::SettingsMigrated { settings } => {
+            Wire::SettingsMigrated(wire::SettingsMigrated { settings: settings.clone() })
+        }
         EventKind::NodeRemoved { name } => Wire::NodeGone(name.clone()),
         EventKind::RoleChanged { role, cause } => Wire::RoleChanged(wire::RoleChanged {
             role: put_role(*role),
@@ -178,6 +181,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         }
         Wire::NodeScheduling(s) => EventKind::NodeScheduling { schedulable: get_schedulable(s)? },
         Wire::FleetPurged(fleet) => EventKind::FleetPurged { fleet: parse("fleet", &fleet)? },
+        Wire::SettingsMigrated(it) => EventKind::SettingsMigrated { settings: it.settings },
         Wire::NodeRemoved(_) => EventKind::NodeRemoved { name: String::new() },
         Wire::NodeGone(name) => EventKind::NodeRemoved { name },
         Wire::RoleChanged(w) => {

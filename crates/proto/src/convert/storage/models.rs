@@ -44,6 +44,7 @@ pub(super) fn put_models(models: &Models) -> Option<wire::Models> {
         defaults: super::bounds::put_defaults(&models.defaults),
         prices: usage::put_prices(&models.prices),
         repeats_chats: models.repeats_chats,
+        trials_ignore_chats: models.trials_ignore_chats,
         currency: models.currency.clone(),
         contact: models.contact.clone(),
         callers: models.callers.iter().map(ToString::to_string).collect(),
@@ -60,6 +61,7 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         bounds,
         defaults,
         repeats_chats,
+        trials_ignore_chats,
         currency,
         contact,
     } = models.unwrap_or_default();
@@ -76,5 +78,6 @@ pub(super) fn get_models(models: Option<wire::Models>) -> Result<Models> {
         contact,
         callers,
         repeats_chats,
+        trials_ignore_chats,
     })
 }

@@ -25,6 +25,7 @@ pub(super) fn put(options: &RouteOptions) -> Option<wire::RouteOptions> {
         port: options.port.into(),
         wait_for_copy: options.wait_for_copy,
         idempotent: options.idempotent,
+        refusals_skip_fallbacks: options.refusals_skip_fallbacks,
         proxy_secret: options.proxy_secret.map(|it| it.to_string()).unwrap_or_default(),
     })
 }
@@ -51,6 +52,7 @@ pub(super) fn get(options: Option<wire::RouteOptions>) -> Result<RouteOptions> {
         port: port("port", options.port)?,
         wait_for_copy: options.wait_for_copy,
         idempotent: options.idempotent,
+        refusals_skip_fallbacks: options.refusals_skip_fallbacks,
         proxy_secret: proxy_secret.map(|it| parse("secret", &it)).transpose()?,
     })
 }

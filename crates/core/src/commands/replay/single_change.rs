@@ -1,6 +1,6 @@
 //! The effect of changes under rules 7 and 8, in which a fleet has a single change.
 //!
-//! Logs and voters of earlier releases need this behaviour, so it never changes. A fleet leaves
+//! Logs of earlier releases need this behaviour, so it never changes. A fleet leaves
 //! this form with the first command that changes it under newer rules.
 
 use alloc::{boxed::Box, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
