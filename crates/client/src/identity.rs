@@ -6,7 +6,6 @@ use fleet_types::{ClusterId, Host, HostPort, NodeId};
 use rustls::{
     ClientConfig, ConfigBuilder, RootCertStore,
     client::WantsClientCert,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 use tonic::transport::{Certificate, ServerTlsConfig};
@@ -76,9 +75,7 @@ impl Identity {
         let mut roots: RootCertStore = RootCertStore::empty();
         roots.add_parsable_certificates(certificates(&self.ca_pem)?);
         let builder: ConfigBuilder<ClientConfig, WantsClientCert> =
-            ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(roots);
+            crate::tls::client_builder().with_root_certificates(roots);
         // The holder of a grant has no certificate.
         let mut config: ClientConfig = if self.key_pem.is_empty() {
             builder.with_no_client_auth()

@@ -14,9 +14,9 @@ use fleet_proto::v1::{
 };
 use fleet_types::HostPort;
 use rustls::{
-    AlertDescription, ClientConfig, DigitallySignedStruct, SignatureScheme,
+    AlertDescription, DigitallySignedStruct, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use sha2::{Digest, Sha256};
@@ -164,10 +164,8 @@ async fn fetch_ca(address: &HostPort, token: &Token) -> Result<Vec<u8>, JoinErro
         .await
         .map_err(|_| unreachable(timed_out()))?
         .map_err(unreachable)?;
-    let provider = Arc::new(ring::default_provider());
-    let mut config = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| not_a_cluster(std::io::Error::other(e)))?
+    let provider = crate::tls::provider();
+    let mut config = crate::tls::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ReadOnly(provider)))
         .with_no_client_auth();

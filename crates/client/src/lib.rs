@@ -33,6 +33,7 @@ mod relay;
 pub mod sessions;
 pub mod silence;
 pub mod task_files;
+pub mod tls;
 mod token;
 mod trust;
 pub mod wait;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -31,7 +31,9 @@ impl Verifier {
         let roots = certificates.iter().map(|it| Sha256::digest(it).into()).collect();
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(certificates);
-        Some(Self { chains: WebPkiServerVerifier::builder(store.into()).build().ok()?, roots })
+        let chains =
+            WebPkiServerVerifier::builder_with_provider(store.into(), crate::tls::provider());
+        Some(Self { chains: chains.build().ok()?, roots })
     }
 }
 
@@ -94,7 +96,8 @@ impl ServerCertVerifier for Verifier {
 /// Returns the settings of TLS with these root certificates; none if no certificate is valid.
 pub(crate) fn trusting(roots: Vec<CertificateDer<'_>>) -> Option<TlsConnector> {
     let verifier = Arc::new(Verifier::new(roots)?);
-    let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+    let config =
+        crate::tls::client_builder().dangerous().with_custom_certificate_verifier(verifier);
     Some(Arc::new(config.with_no_client_auth()).into())
 }
 

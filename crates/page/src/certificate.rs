@@ -10,7 +10,7 @@ use anyhow::{Context, Result, anyhow};
 use tokio_rustls::{
     TlsAcceptor,
     rustls::{
-        RootCertStore, ServerConfig,
+        RootCertStore,
         client::{WebPkiServerVerifier, danger::ServerCertVerifier},
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     },
@@ -24,7 +24,9 @@ pub fn read(certificate: &Path, key: &Path, host: &str) -> Result<TlsAcceptor> {
     let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
     let chain: Vec<CertificateDer<'static>> = chain.with_context(|| unusable(certificate))?;
     let (own, others) = chain.split_first().with_context(|| unusable(certificate))?;
-    let verifier = WebPkiServerVerifier::builder(Arc::new(roots)).build();
+    let verifier =
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), fleet_client::tls::provider())
+            .build();
     let verifier =
         verifier.context("this machine has no root certificates: install ca-certificates")?;
     let name = ServerName::try_from(host.trim_matches(['[', ']']))?;
@@ -33,6 +35,7 @@ pub fn read(certificate: &Path, key: &Path, host: &str) -> Result<TlsAcceptor> {
         anyhow!("browsers would not trust {file} for {host} ({error}): use the whole chain of a real certificate")
     })?;
     let private = PrivateKeyDer::from_pem_file(key).with_context(|| unusable(key))?;
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, private);
+    let config =
+        fleet_client::tls::server_builder().with_no_client_auth().with_single_cert(chain, private);
     Ok(Arc::new(config.with_context(|| unusable(key))?).into())
 }

@@ -37,7 +37,7 @@ fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>> {
     let chain: Vec<CertificateDer<'static>> =
         chain.collect::<Result<_, _>>().with_context(|| unusable(certificate))?;
     let private = PrivateKeyDer::from_pem_file(key).with_context(|| unusable(key))?;
-    let certified = CertifiedKey::from_der(chain, private, &ring::default_provider());
+    let certified = CertifiedKey::from_der(chain, private, &fleet_client::tls::provider());
     let both = || format!("{} does not fit {}", key.display(), certificate.display());
     Ok(Arc::new(certified.with_context(both)?))
 }
@@ -128,13 +128,11 @@ pub(super) fn from_pem(pem: &str) -> Option<Arc<CertifiedKey>> {
 pub(super) fn config(
     certificates: Arc<dyn ResolvesServerCert>,
     protocol: &[u8],
-) -> Result<Arc<ServerConfig>> {
-    let provider = Arc::new(ring::default_provider());
-    let server =
-        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let mut server = server?.with_no_client_auth().with_cert_resolver(certificates);
+) -> Arc<ServerConfig> {
+    let mut server =
+        fleet_client::tls::server_builder().with_no_client_auth().with_cert_resolver(certificates);
     server.alpn_protocols = vec![protocol.to_vec()];
-    Ok(Arc::new(server))
+    Arc::new(server)
 }
 
 #[cfg(test)]

@@ -184,7 +184,7 @@ impl Listener {
         }
         let socket = socket.with_context(|| format!("cannot bind {address}"))?;
         let names = tls::ByName { own: self.certificate.clone(), entry: self.answering.clone() };
-        let tls = certificate::config(Arc::new(names), b"http/1.1")?;
+        let tls = certificate::config(Arc::new(names), b"http/1.1");
         let serving = fleet_runtime::spawn(accept(socket, tls, self.answering.clone()));
         tracing::info!(%address, "this node receives webhooks");
         self.bound = Some((address, AbortOnDropHandle::new(serving)));

@@ -58,7 +58,7 @@ pub(super) async fn accept<S: Connection>(
         return Ok(Some(start.into_stream(usual).await?));
     }
     let answer = domain.challenge().await.context("no challenge is open")?;
-    let config = config(Arc::new(SingleCertAndKey::from(answer)), ACME)?;
+    let config = config(Arc::new(SingleCertAndKey::from(answer)), ACME);
     start.into_stream(config).await?.shutdown().await?;
     Ok(None)
 }

@@ -61,7 +61,7 @@ impl Client {
         let mut roots: RootCertStore = RootCertStore::empty();
         roots.add(certificate).expect("a certificate");
         let tls: ClientConfig =
-            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+            fleet_client::tls::client_builder().with_root_certificates(roots).with_no_client_auth();
         Self { tls: Some(Arc::new(tls)), ..Self::plain(address) }
     }
 

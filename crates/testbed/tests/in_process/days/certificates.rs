@@ -7,7 +7,6 @@ use fleet_runtime::clock;
 use fleet_testbed::Node;
 use tokio_rustls::rustls::{
     RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, UnixTime, pem::PemObject},
     server::WebPkiClientVerifier,
 };
@@ -17,7 +16,7 @@ fn is_valid(identity: &Identity) -> bool {
     let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(parse(&identity.ca_pem)).unwrap();
-    let provider = Arc::new(ring::default_provider());
+    let provider = fleet_client::tls::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build();
     let now = UnixTime::since_unix_epoch(Duration::from_millis(clock::now().0));
     verifier.unwrap().verify_client_cert(&parse(&identity.certificate_pem), &[], now).is_ok()

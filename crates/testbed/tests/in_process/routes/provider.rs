@@ -21,10 +21,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     time::sleep,
 };
-use tokio_rustls::{
-    TlsAcceptor,
-    rustls::{ServerConfig, pki_types::PrivateKeyDer},
-};
+use tokio_rustls::{TlsAcceptor, rustls::pki_types::PrivateKeyDer};
 
 pub const JSON: &str = "application/json";
 pub const EVENTS: &str = "text/event-stream";
@@ -67,7 +64,7 @@ impl Provider {
         let key = rcgen::KeyPair::generate().unwrap();
         let own = params.self_signed(&key).unwrap();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let tls = ServerConfig::builder().with_no_client_auth();
+        let tls = fleet_client::tls::server_builder().with_no_client_auth();
         let tls = tls.with_single_cert(vec![own.der().clone()], key).unwrap();
         let tls = TlsAcceptor::from(Arc::new(tls));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
