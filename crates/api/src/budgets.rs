@@ -5,7 +5,6 @@ use std::cell::LazyCell;
 use fleet_core::{
     State,
     model::{Budget, Models, Quota, Spent},
-    rules::RULES_OF_BILLS,
 };
 use fleet_proto::{convert::api::timestamp, error::invalid_field, v1::BudgetUsage};
 use fleet_runtime::clock;
@@ -91,7 +90,6 @@ impl Api {
         if quota == Quota::default() {
             return Ok(());
         }
-        self.check_node_rules(RULES_OF_BILLS)?;
         // The budgets in money come last.
         let (key, value): (&str, String) = match quota.budgets(0).last() {
             Some(budget) => (budget.key(), amount(budget, budget.limit)),
@@ -111,9 +109,6 @@ impl Api {
 
     /// Refuses prices for routes that the fleet does not have.
     pub(crate) fn check_prices(&self, models: &Models) -> Result<(), Status> {
-        if !models.prices.0.is_empty() {
-            self.check_node_rules(RULES_OF_BILLS)?;
-        }
         let has_route =
             |name: &str| models.routes.keys().any(|it| name.split('/').next() == Some(it.as_str()));
         let Some(name) = models.prices.0.keys().find(|name| !has_route(name)) else {

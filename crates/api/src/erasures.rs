@@ -31,11 +31,8 @@ impl Api {
         let record = RecordErasure { agent: bot.clone(), erasure: request.erasure, guests };
         let operation: Operation = Operation::RecordErasure(record);
         self.linearize().await?;
-        let is_recorded: bool = self.proposer.allows(&operation);
-        if is_recorded {
-            self.proposer.submit(operation).await?;
-        }
-        Ok(RecordErasureResponse { is_recorded })
+        self.proposer.submit(operation).await?;
+        Ok(RecordErasureResponse { is_recorded: true })
     }
 
     /// Returns the erasures of a bot, and those of the agent `earlier` of the same fleet.

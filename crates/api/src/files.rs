@@ -10,12 +10,7 @@ use std::{
 };
 
 use fleet_control::proposer::AUDIT;
-use fleet_core::{
-    Operation, State,
-    commands::StoreBundles,
-    model::Bundle,
-    rules::{RULES_OF_BUNDLES, RULES_OF_COMPRESSED_FILES},
-};
+use fleet_core::{Operation, State, commands::StoreBundles, model::Bundle};
 use fleet_proto::{
     convert::{api::agent_spec, compressed_files, files},
     error::{Part, invalid_field, status},
@@ -231,7 +226,6 @@ impl Api {
         if !has_files && environment.is_none() {
             return Ok(Vec::new());
         }
-        self.check_node_rules(RULES_OF_BUNDLES)?;
         let invalid = |field, why: String| invalid_field("FILES_INVALID", field, "", why);
         if let Some(fleet) = &mut fleet {
             let taken = self.take_contents(name, &mut fleet.files, &mut contents, unpacked_left);
@@ -272,7 +266,6 @@ impl Api {
         let sizes = all.iter().flat_map(|it| it.files.iter()).map(|file| file.content.len());
         // The compression takes time, so it runs without the lock of the state.
         if compressed_files::is_needed(sizes.sum()) {
-            self.check_node_rules(RULES_OF_COMPRESSED_FILES)?;
             aside(|| compress(&all, &mut to_store)).map_err(|why| invalid("files", why))?;
         }
         Ok(to_store)

@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Bound};
 
-use fleet_control::{
-    auth::caller::Caller,
-    proposer::{is_by_admin, voter_too_old},
-};
+use fleet_control::{auth::caller::Caller, proposer::is_by_admin};
 use fleet_core::{
     CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
     commands::{PurgeFleet, check_authority, check_not_purging},
@@ -159,8 +156,7 @@ impl Api {
         progress
     }
 
-    /// Reads a fleet that is to be created, and refuses settings that a node is too old for. Dry
-    /// runs depend on this check, because they never reach the proposer.
+    /// Reads a fleet that is to be created, and checks its environment and its routes.
     pub(super) fn creation(
         &self,
         name: FleetName,
@@ -169,12 +165,6 @@ impl Api {
         self.check_shared_environment(&fleet.environment)?;
         let (create, defaults) = parse(name, fleet)?;
         self.check_models(&create.models, &create.secrets)?;
-        if !create.secrets.is_empty() {
-            self.check_secret_rules()?;
-        }
-        if create.wants.min_rules().max(create.models.min_rules()) > self.raft.rules() {
-            return Err(voter_too_old(&[]));
-        }
         Ok((create, defaults))
     }
 

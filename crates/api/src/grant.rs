@@ -11,7 +11,6 @@ use fleet_core::{
     Operation, Outcome, Rejection, Role, State,
     commands::{AcceptInvitation, CreateGrant, EndCertificates, RevokeGrant},
     model::{Grant, GrantRole, Right, SitePart},
-    rules::RULES_OF_GRANTS,
 };
 use fleet_proto::{
     convert::api::timestamp,
@@ -185,7 +184,6 @@ impl GrantService for Api {
             let why = "nobody could log in to this grant: run `fleet-cluster domain login` first";
             return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
         }
-        self.check_node_rules(RULES_OF_GRANTS)?;
         let outcome =
             self.change(&request.request_id, &request, Operation::CreateGrant(create)).await?;
         let grant = self.raft.read(|state| state.grants().get(&name).cloned());
@@ -269,7 +267,6 @@ impl GrantService for Api {
         request: Request<EndCertificatesRequest>,
     ) -> Result<Response<EndCertificatesResponse>, Status> {
         self.read_to_commit(|_| ()).await?;
-        self.check_node_rules(RULES_OF_GRANTS)?;
         if Caller::of(&request)? == Caller::Certificate {
             let why = "this call would end the certificate that it uses: first run `fleet-cluster access \
                        grant NAME --role admin --save FILE`, then repeat this command with --context FILE";

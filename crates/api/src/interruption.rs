@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fleet_core::{Agent, RULES_OF_HOME_COPIES, State, scheduler::rebalance::Move};
+use fleet_core::{Agent, State, scheduler::rebalance::Move};
 use fleet_types::{AgentId, NodeId};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -41,7 +41,7 @@ impl Api {
 
     /// Waits for a current copy on the node `to`. Fails with `HOME_NOT_COPIED` after `limit`.
     async fn await_copy(&self, agent: &Agent, to: NodeId, limit: Duration) -> Result<(), Status> {
-        if self.raft.rules() < RULES_OF_HOME_COPIES || self.copies.ready(agent, to, limit).await {
+        if self.copies.ready(agent, to, limit).await {
             return Ok(());
         }
         let why: String = self.raft.read(|state| self.describe_copy(state, agent, to));

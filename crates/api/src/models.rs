@@ -3,11 +3,7 @@
 use fleet_client::outbound::parse_roots;
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
-    model::{Models, Network, allows_model},
-    rules::{
-        RULES_OF_ALLOWED_HOSTS, RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_ROUTE_OPTIONS,
-        RULES_OF_TASKS,
-    },
+    model::{Models, allows_model},
 };
 use fleet_proto::{
     convert::models::{api, api_name},
@@ -82,30 +78,11 @@ impl Api {
     ) -> Result<(), Status> {
         self.check_prices(models)?;
         self.check_quota("fleet", models.quota, models)?;
-        if models.repeats_chats.is_some() {
-            self.check_node_rules(fleet_core::rules::RULES_OF_CHAT_REPEATS)?;
-        }
-        if !models.callers.is_empty() {
-            self.check_node_rules(RULES_OF_TASKS)?;
-        }
         if models.routes.is_empty() && models.tokens_per_day == 0 {
             return Ok(());
         }
-        self.check_node_rules(RULES_OF_MODELS)?;
         if models.routes.is_empty() {
             return Err(without_routes("fleet.tokens_per_day", models.tokens_per_day));
-        }
-        if models.names_providers() {
-            self.check_node_rules(fleet_core::rules::RULES_OF_GUESTS)?;
-        }
-        if models.has_route_options() {
-            self.check_node_rules(RULES_OF_ROUTE_OPTIONS)?;
-        }
-        if models.plain_routes().next().is_some() {
-            self.check_node_rules(fleet_core::rules::RULES_OF_PLAIN_ROUTES)?;
-        }
-        if models.has_tcp_or_idempotent_route() {
-            self.check_node_rules(fleet_core::rules::RULES_OF_TCP_ROUTES)?;
         }
         for (name, route) in &models.routes {
             if !route.options.ca.is_empty() && parse_roots(&route.options.ca).is_none() {
@@ -128,15 +105,6 @@ impl Api {
         spec: &AgentSpec,
         models: &Models,
     ) -> Result<(), Status> {
-        if !spec.description.is_empty() {
-            self.check_node_rules(RULES_OF_TASKS)?;
-        }
-        if spec.allowed_hosts.is_some() {
-            self.check_node_rules(RULES_OF_ALLOWED_HOSTS)?;
-        }
-        if spec.network != Network::All {
-            self.check_node_rules(RULES_OF_NETWORKS)?;
-        }
         if !spec.model.is_empty() && models.route_of(spec).is_none() {
             let known: Vec<&str> = models.routes.keys().map(|name| name.as_str()).collect();
             let known = if known.is_empty() { "none".into() } else { known.join(", ") };

@@ -78,9 +78,7 @@ impl Api {
             tell: self.parse_tell(caller, &key.0, "schedule.tell", stated.tell.as_ref())?,
             catch_up_ms: parse_time("schedule.catch_up", stated.catch_up, 60)?
                 .unwrap_or(CATCH_UP_MS),
-            failures_max: Some(stated.attempts_max)
-                .filter(|it| *it != 0)
-                .filter(|it| *it != usual.failures_max || self.stores_stated_defaults()),
+            failures_max: Some(stated.attempts_max).filter(|it| *it != 0),
             // A stated default is stored as absent, so that stating the default is no change.
             attempt_ms: parse_time("schedule.attempt_timeout", stated.attempt_timeout, 1)?
                 .filter(|ms| *ms != usual.attempt_ms),
@@ -139,7 +137,6 @@ impl ScheduleService for Api {
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
         let (times, next) = next_time(&terms)?;
-        self.check_node_rules(terms.min_rules())?;
         let is_done = self.is_done(&request.request_id, &request).await?;
         let old = self.read(|state| state.schedules().get(&key).map(|it| it.terms.clone())).await?;
         let old = old.filter(|_| !(is_done && request.only_new));

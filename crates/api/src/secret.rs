@@ -12,14 +12,13 @@ use fleet_control::{
         sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
     leader::cluster::keys::{Replacement, Tally},
-    proposer::{Build, SMALL, is_by_admin, voter_too_old},
+    proposer::{Build, SMALL, is_by_admin},
 };
 use fleet_core::{
-    ChangeState, DeleteSecret, Lifecycle, Operation, RULES_OF_SECRETS, Rejection,
-    Request as Idempotency, Secret, SetSecret, State,
+    ChangeState, DeleteSecret, Lifecycle, Operation, Rejection, Request as Idempotency, Secret,
+    SetSecret, State,
     commands::{Reseal, check_secret_authority},
     model::secret_value_part,
-    rules::RULES_OF_SEPARATE_CHANGES,
 };
 use fleet_proto::{
     convert::api as convert,
@@ -108,13 +107,8 @@ pub(super) fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretNam
 }
 
 impl Api {
-    /// Refuses a call about secrets while a node runs an older version, because that node does not
-    /// give its agents their secrets.
-    pub(super) fn check_secret_rules(&self) -> Result<(), Status> {
-        self.check_node_rules(RULES_OF_SECRETS)
-    }
-
     /// Refuses a call while a node knows only rules before `first`.
+    #[allow(dead_code, reason = "no call needs rules 14 yet")]
     pub(super) fn check_node_rules(&self, first: u32) -> Result<(), Status> {
         self.raft.read(|state| match state.node_before_rules(first) {
             Some(node) => Err(from_rejection_in(state, &Rejection::TooOld(node))),
@@ -156,9 +150,7 @@ impl SecretService for Api {
             let allowed = |state: &State| check_secret_authority(state, &fleet, &name);
             self.raft.read(allowed).map_err(|it| from_rejection(&it))?;
         }
-        self.check_secret_rules()?;
         let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
-        let stored = stored.filter(|_| self.raft.rules() >= RULES_OF_SEPARATE_CHANGES);
         let bytes = value.len() + SMALL;
         let (of, secret) = (fleet.clone(), name.clone());
         let build: Build = Box::new(move |draft| {
@@ -227,9 +219,6 @@ impl SecretService for Api {
         let _turn: tokio::sync::MutexGuard<'_, ()> = keyring.begin_replacing().await;
         let is_repeated: bool = self.is_done(&request.request_id, &request).await?;
         let note: Operation = Operation::Reseal(Reseal::default());
-        if !proposer.allows(&note) {
-            return Err(voter_too_old(&[]));
-        }
         if !is_repeated {
             let id: Option<RequestId> = crate::stored_id(&request.request_id)?;
             if id.is_some_and(|id| raft.read(|state| state.requests().contains_key(&id))) {
@@ -266,7 +255,6 @@ impl SecretService for Api {
         let request = request.into_inner();
         let (fleet, name) = resource::parse_secret("name", &request.name)?;
         self.read_to_commit(|_| ()).await?;
-        self.check_secret_rules()?;
         let operation = Operation::DeleteSecret(DeleteSecret { fleet, name });
         self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(DeleteSecretResponse {}))

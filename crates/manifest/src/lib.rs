@@ -5,14 +5,13 @@
 //! file and no variable: its user supplies the texts, and a [`format::Folder`] with their files.
 //!
 //! Read [`format`](mod@format) first, then [`plan`], [`apply`] and [`export`]. The commands that
-//! edit a single definition share [`words`], [`keys`], [`schedule`] and [`older_leader`].
+//! edit a single definition share [`words`], [`keys`] and [`schedule`].
 #![forbid(unsafe_code)]
 
 pub mod apply;
 pub mod export;
 pub mod format;
 pub mod keys;
-pub mod older_leader;
 pub mod plan;
 mod refusal;
 pub mod runtimes;

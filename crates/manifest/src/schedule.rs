@@ -2,16 +2,15 @@
 
 use anyhow::{Result, anyhow, bail};
 use fleet_client::{Client, call, request_id};
-use fleet_core::rules::RULES_OF_SCHEDULE_LIMITS;
 use fleet_proto::v1::{
-    self, DeleteScheduleRequest, DeleteScheduleResponse, ListSchedulesRequest,
-    ListSchedulesResponse, PauseScheduleRequest, PauseScheduleResponse, SetScheduleRequest,
-    SetScheduleResponse, schedule_service_client::ScheduleServiceClient,
+    DeleteScheduleRequest, DeleteScheduleResponse, ListSchedulesRequest, ListSchedulesResponse,
+    PauseScheduleRequest, PauseScheduleResponse, SetScheduleRequest, SetScheduleResponse,
+    schedule_service_client::ScheduleServiceClient,
 };
 use fleet_types::Group;
 use tonic::Status;
 
-use crate::{older_leader, session::Note};
+use crate::session::Note;
 
 /// Number of schedules in one response. With the longest prompts, they fill half a message.
 const PAGE_SIZE: i32 = 100;
@@ -38,17 +37,11 @@ pub fn span(seconds: u64) -> prost_types::Duration {
 /// Sets or checks a schedule.
 ///
 /// # Errors
-/// When the cluster refuses the schedule, or would ignore its attempts or its timeout.
+/// When the cluster refuses the schedule.
 pub async fn set(
     client: &Client,
     request: SetScheduleRequest,
 ) -> Result<SetScheduleResponse, Status> {
-    older_leader::require_tell(client, request.schedule.as_ref().and_then(|it| it.tell.as_ref()))
-        .await?;
-    let has_limits = |it: &v1::Schedule| it.attempts_max > 0 || it.attempt_timeout.is_some();
-    if request.schedule.as_ref().is_some_and(has_limits) {
-        older_leader::require(client, RULES_OF_SCHEDULE_LIMITS).await?;
-    }
     call!(client, ScheduleServiceClient::set_schedule, request).await
 }
 

@@ -38,17 +38,8 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "manifest",
         &[
-            "keys",
-            "refusal",
-            "session",
-            "older_leader",
-            "runtimes",
-            "schedule",
-            "format",
-            "words",
-            "plan",
-            "apply",
-            "export",
+            "keys", "refusal", "session", "runtimes", "schedule", "format", "words", "plan",
+            "apply", "export",
         ],
     ),
     (

@@ -1,7 +1,7 @@
 //! Calls that change several fleets and agents in one entry of the log.
 
 use fleet_control::proposer::Build;
-use fleet_core::{DeleteAgents, Operation, check_create_all, rules::RULES_OF_SHRINKING};
+use fleet_core::{DeleteAgents, Operation, check_create_all};
 use fleet_proto::{
     error::invalid_field,
     resource,
@@ -80,8 +80,8 @@ impl Api {
         }
         let agents = request.names.iter().map(|name| resource::parse_agent("names", name));
         let agents = agents.collect::<Result<Vec<_>, _>>()?;
-        let is_patient: bool = request.finish_tasks && self.raft.rules() >= RULES_OF_SHRINKING;
-        let finish_ms: u64 = if is_patient { self.observed.turns.task_wait_ms() } else { 0 };
+        let finish_ms: u64 =
+            if request.finish_tasks { self.observed.turns.task_wait_ms() } else { 0 };
         let operation = Operation::DeleteAgents(DeleteAgents { agents, finish_ms });
         self.change(&request.request_id, request, operation).await?;
         Ok(())

@@ -74,7 +74,6 @@ impl Api {
     /// Checks the bot of an agent against its runtime, and against raw keys and variables.
     pub(crate) fn check_bot(&self, spec: &AgentSpec, fleet: &FleetDefaults) -> Result<(), Status> {
         let Some(bot) = &spec.bot else { return Ok(()) };
-        self.check_node_rules(bot.min_rules())?;
         check_zone(&bot.time_zone).map_err(|why| bots::invalid("time_zone", why))?;
         check_model(&bot.transcription, &fleet.models, "main/gpt-transcribe")
             .map_err(|why| bots::invalid("transcription", why))?;

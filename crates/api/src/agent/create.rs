@@ -7,8 +7,7 @@ use std::slice;
 
 use fleet_control::proposer::Build;
 use fleet_core::{
-    Admission, AgentDraft, CreateAgents, HomeMode, Operation, PendingReason, RULES_OF_DESCENT,
-    State, check_create,
+    Admission, AgentDraft, CreateAgents, HomeMode, Operation, PendingReason, State, check_create,
     scheduler::{loss_check::LossCheck, planner::Planner},
     why_pending,
 };
@@ -18,7 +17,7 @@ use fleet_proto::{
     resource,
     v1::{Agent, BatchCreateAgentsRequest, CreateAgentRequest, FormerPlacement, Placement, agent},
 };
-use fleet_types::{AgentId, FleetName, NodeId, limits};
+use fleet_types::{AgentId, FleetName, limits};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -56,8 +55,7 @@ pub(super) fn planned_agent(state: &State, fleet: &FleetName, draft: &AgentDraft
     let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
     // Clients take a former placement on another node for a HOME that stays behind.
     let follows = draft.spec.wants.home.mode() != HomeMode::Local;
-    let inherits = |_: &NodeId| follows && state.rules() >= RULES_OF_DESCENT;
-    let home = state.home_of(&id).filter(|node| !inherits(node));
+    let home = state.home_of(&id).filter(|_| !follows);
     let called = |id| state.nodes().get(&id).map_or_else(String::new, |node| node.name.to_string());
     let placement = draft.node.map(|id| Placement {
         node: format!("nodes/{id}"),
@@ -114,7 +112,6 @@ impl Api {
         let bots = wanted.iter().filter(|it| it.spec.bot.is_some());
         let bots = bots.map(|it| it.stated(&fleet, defaults, &bundles)).collect();
         self.review(bots).await.into_result()?;
-        let knows_versions = self.knows_versions();
         let names: Vec<AgentId> = wanted
             .iter()
             .map(|w| AgentId { fleet: fleet.clone(), agent: w.name.clone() })
@@ -122,9 +119,7 @@ impl Api {
         let key = options.key;
         let admission = admission(options.allow_overcommit);
         let plan = move |planner: &mut Planner<'_>| {
-            if knows_versions {
-                choose_versions(planner.state(), &fleet, &mut wanted);
-            }
+            choose_versions(planner.state(), &fleet, &mut wanted);
             let named: Vec<_> = wanted.iter().map(|wanted| (&wanted.name, &wanted.spec)).collect();
             let nodes = planner.choose_new(&fleet, &named);
             let draft = |(ParsedAgent { name, spec, desired }, node)| AgentDraft {

@@ -1,11 +1,6 @@
 //! Chooses the ports and the requests of an agent whose owner states none.
-//!
-//! Older nodes know neither small blocks nor rest, so these defaults wait for all nodes.
 
-use fleet_core::{
-    AgentSpec, Wants,
-    rules::{RULES_OF_IDLING, RULES_OF_RESTING},
-};
+use fleet_core::{AgentSpec, Wants};
 use fleet_definition::{config_merge, definition::Definition, idle::IdleMode};
 use fleet_proto::{
     convert::placement::{idle, resources},
@@ -37,15 +32,9 @@ impl Api {
         spec: &mut AgentSpec,
         fleet: &FleetDefaults,
     ) -> Result<(), Status> {
-        if spec.uses_resting() {
-            self.check_node_rules(RULES_OF_RESTING)?;
-        }
         let Some(runtime) = self.runtimes.get(&spec.runtime) else { return Ok(()) };
         let mode = mode_of(runtime, spec);
-        let needs_nodes = mode != IdleMode::Stay || spec.idle.is_some();
-        let known = if needs_nodes { self.check_node_rules(RULES_OF_IDLING) } else { Ok(()) };
-        let default_mode = if known.is_ok() { mode } else { IdleMode::Stay };
-        let mut chosen = requests(spec.wants.requests, &fleet.wants, runtime, default_mode);
+        let mut chosen = requests(spec.wants.requests, &fleet.wants, runtime, mode);
         if mode == IdleMode::Stay {
             chosen.resting_memory_bytes = 0;
         }
@@ -63,7 +52,7 @@ impl Api {
             ));
         }
         spec.wants.requests = chosen;
-        if spec.idle.is_some() || chosen.resting_memory_bytes > 0 { known } else { Ok(()) }
+        Ok(())
     }
 
     /// Gives an agent that states no ports a block in which all its listeners fit. Refuses a stated
@@ -83,15 +72,14 @@ impl Api {
         // A later check refuses a text that is no JSON.
         let config =
             config_merge::combine([fleet.config.as_str(), &spec.config]).unwrap_or_default();
-        let fits = match file.listener_without_port(&config, spec.ports) {
-            None => self.check_node_rules(RULES_OF_IDLING),
-            Some(key) => Err(too_few_ports(&key, spec.ports, file.full_block_size())),
-        };
-        if fits.is_err() && !is_stated {
-            spec.ports = file.full_block_size();
-            return Ok(());
+        match file.listener_without_port(&config, spec.ports) {
+            Some(key) if is_stated => {
+                return Err(too_few_ports(&key, spec.ports, file.full_block_size()));
+            }
+            Some(_) => spec.ports = file.full_block_size(),
+            None => {}
         }
-        fits
+        Ok(())
     }
 
     /// Completes the new specification of an agent that has the specification `present`.

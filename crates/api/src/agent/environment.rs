@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_core::{Agent, AgentSpec, RULES_OF_SECRET_ENVIRONMENT, rules::RULES_OF_AGENT_SECRETS};
+use fleet_core::{Agent, AgentSpec};
 use fleet_definition::{definition::Definition, own_place::instead};
 use fleet_proto::{error::invalid_field, v1};
 use fleet_types::{SecretName, limits::COMMAND_WORDS_MAX};
@@ -92,19 +92,12 @@ impl Api {
         Err(invalid_field("ENVIRONMENT_INVALID", "fleet.environment", name, why))
     }
 
-    /// Refuses variables with secrets that the agent would not get, and all of them while a node is
-    /// too old for them.
+    /// Refuses variables with secrets that the agent would not get.
     pub(crate) fn check_secret_environment(
         &self,
         spec: &AgentSpec,
         secrets: &[SecretName],
     ) -> Result<(), Status> {
-        if !spec.secrets.is_empty() {
-            self.check_node_rules(RULES_OF_AGENT_SECRETS)?;
-        }
-        if spec.secret_environment.is_empty() {
-            return Ok(());
-        }
         let field = "agent.spec.secret_environment";
         let definition = self.runtimes.get(&spec.runtime);
         for (variable, secret) in &spec.secret_environment {
@@ -123,7 +116,7 @@ impl Api {
                 return Err(invalid_field("SECRET_NOT_NAMED", field, secret.as_str(), why));
             }
         }
-        self.check_node_rules(RULES_OF_SECRET_ENVIRONMENT)
+        Ok(())
     }
 
     /// Says in an agent's message which of its variables have no effect. An older release took such

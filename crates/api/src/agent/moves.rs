@@ -2,7 +2,6 @@
 
 use fleet_core::{
     Cause, EvictAgents, Eviction, Lifecycle, NodeStatus, Operation, Rejection, State,
-    rules::RULES_OF_CHOSEN_NODES,
     scheduler::{
         explain::{Verdict, explain},
         planner::Planner,
@@ -95,17 +94,10 @@ impl Api {
         if let Some(to) = to {
             self.prepare_move(id, to, wait_for_idle).await?;
         }
-        let can_last: bool = self.raft.rules() >= RULES_OF_CHOSEN_NODES;
         // Plan again, because the agent or the room may have changed during the wait.
         self.read(|state| {
             let eviction: Eviction = plan_move(state, id, to)?;
-            if can_last {
-                return Ok(EvictAgents { agents: vec![eviction], cause: Cause::Choice });
-            }
-            let from: Option<NodeId> =
-                state.agent(id).and_then(|it| Some(it.placement.as_ref()?.node));
-            let agents: Vec<Eviction> = if from == to { Vec::new() } else { vec![eviction] };
-            Ok(EvictAgents { agents, cause: Cause::Operator })
+            Ok(EvictAgents { agents: vec![eviction], cause: Cause::Choice })
         })
         .await?
     }

@@ -1,6 +1,6 @@
 //! Checks the ports that an agent opens to other fleets.
 
-use fleet_core::{AgentSpec, rules::RULES_OF_SEPARATION};
+use fleet_core::AgentSpec;
 use fleet_proto::error::invalid_field;
 use tonic::Status;
 
@@ -9,9 +9,6 @@ use crate::Api;
 impl Api {
     /// Refuses an open port that the agent lacks, or that its runtime keeps private.
     pub(super) fn check_open_ports(&self, spec: &AgentSpec) -> Result<(), Status> {
-        if spec.open_ports.is_empty() {
-            return Ok(());
-        }
         for number in &spec.open_ports {
             let why: String = if *number >= spec.ports {
                 format!("the agent's ports have the numbers 0 to {}", spec.ports - 1)
@@ -23,6 +20,6 @@ impl Api {
             let field: &str = "agent.spec.open_ports";
             return Err(invalid_field("PORT_INVALID", field, &number.to_string(), why));
         }
-        self.check_node_rules(RULES_OF_SEPARATION)
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Reads requests for new agents, and checks everything that can be checked without the state.
 
-use fleet_core::{AgentSpec, Desired, RULES_OF_PUBLIC_PATHS, model::Bundle};
+use fleet_core::{AgentSpec, Desired, model::Bundle};
 use fleet_definition::config_merge;
 use fleet_proto::{
     convert::api as convert,
@@ -134,9 +134,6 @@ impl Api {
         })?;
         self.check_secret_environment(&spec, &fleet.secrets)?;
         self.check_agent_models(&spec, &fleet.models)?;
-        if !spec.public_paths.is_empty() {
-            self.check_node_rules(RULES_OF_PUBLIC_PATHS)?;
-        }
         self.choose_ports(&mut spec, states_ports, fleet)?;
         spec.wants = std::mem::take(&mut spec.wants).or(&fleet.wants);
         self.choose_requests(&mut spec, fleet)?;

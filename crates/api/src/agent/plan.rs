@@ -38,8 +38,6 @@ pub(super) struct ParsedFleets {
     defaults: BTreeMap<FleetName, FleetDefaults>,
     /// The files and variables to store first, for each fleet that has new ones.
     pub(super) bundles: Vec<Vec<Bundle>>,
-    /// Says whether all voters can read agents with a version.
-    knows_versions: bool,
 }
 
 impl ParsedFleets {
@@ -73,9 +71,7 @@ impl ParsedFleets {
     /// Chooses a node for each agent.
     pub(super) fn place(self, planner: &mut Planner<'_>, admission: Admission) -> CreateAll {
         let mut place = |(fleet, mut agents): (FleetName, Vec<ParsedAgent>)| {
-            if self.knows_versions {
-                choose_versions(planner.state(), &fleet, &mut agents);
-            }
+            choose_versions(planner.state(), &fleet, &mut agents);
             let named: Vec<_> = agents.iter().map(|wanted| (&wanted.name, &wanted.spec)).collect();
             let nodes = planner.choose_new(&fleet, &named);
             let draft = |(ParsedAgent { name, spec, desired }, node)| AgentDraft {
@@ -181,9 +177,7 @@ fn check_planned(
     op.fleets
         .iter()
         .try_for_each(|it| check_allowed(state, &Operation::CreateFleet(it.clone())))?;
-    if !fleet_control::proposer::is_by_admin()
-        && state.rules() >= fleet_core::rules::RULES_OF_SHARES
-    {
+    if !fleet_control::proposer::is_by_admin() {
         fleet_core::commands::check_port_share(state, &Operation::CreateAll(op.clone()))?;
     }
     if op.agents.iter().any(|(fleet, _)| state.suspension(fleet).is_some()) {
@@ -221,8 +215,7 @@ impl Api {
         fleets: Vec<PlannedFleet>,
         exists: impl Fn(&FleetName, &PlannedFleet) -> bool,
     ) -> (ParsedFleets, Vec<Refused>) {
-        let knows_versions = self.knows_versions();
-        let mut parsed = ParsedFleets { knows_versions, ..ParsedFleets::default() };
+        let mut parsed = ParsedFleets::default();
         let mut refused = Vec::new();
         let mut unpacked_left: usize = fleet_types::limits::CALL_UNPACKED_BYTES_MAX;
         for (index, mut planned) in fleets.into_iter().enumerate() {

@@ -2,29 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use fleet_core::{
-    AgentSpec,
-    rules::{
-        RULES_OF_DIRECTIVES, RULES_OF_MODEL_PROPERTIES, RULES_OF_PUBLIC_SOCKETS, RULES_OF_SERVERS,
-        RULES_OF_SETUP,
-    },
-};
-use fleet_definition::{definition::Definition, directives, expand};
+use fleet_core::AgentSpec;
+use fleet_definition::expand;
 use fleet_proto::error::invalid_field;
 use fleet_types::SecretName;
-use serde_json::Value;
 use tonic::Status;
 
 use crate::Api;
-
-/// Returns whether a merged configuration has a key for servers, which older hosts refuse.
-fn has_keys_of_servers(runtime: &Definition, config: &Value) -> bool {
-    let has_probes = config["probe"].get("command").is_some() || config.get("liveness").is_some();
-    let is_new = |stated: &Value| {
-        runtime.config.is_none() || directives::OF_PROCESS.iter().any(|it| stated.get(it).is_some())
-    };
-    runtime.agent_probe && has_probes || config.get(directives::KEY).is_some_and(is_new)
-}
 
 impl Api {
     /// Refuses an agent whose configuration, merged over `fleet_config`, refers to a secret that
@@ -39,21 +23,7 @@ impl Api {
         variables: &BTreeSet<String>,
     ) -> Result<(), Status> {
         let merged = self.merged_config(fleet_config, spec);
-        if merged.get(directives::KEY).is_some() {
-            self.check_node_rules(RULES_OF_DIRECTIVES)?;
-        }
-        if merged[directives::KEY].get("model").is_some() {
-            self.check_node_rules(RULES_OF_MODEL_PROPERTIES)?;
-        }
-        if spec.setup.is_some() || merged["probe"].get("start_timeout_s").is_some() {
-            self.check_node_rules(RULES_OF_SETUP)?;
-        }
-        if self.runtimes.get(&spec.runtime).is_some_and(|it| has_keys_of_servers(it, &merged)) {
-            self.check_node_rules(RULES_OF_SERVERS)?;
-        }
-        if !spec.public_sockets.is_empty() {
-            self.check_node_rules(RULES_OF_PUBLIC_SOCKETS)?;
-        }
+
         self.check_stored_paths(spec, &merged)?;
         self.check_open_ports(spec)?;
         let runtime = &spec.runtime;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fleet_control::proposer::voter_too_old;
-use fleet_core::{AgentSpec, RULES_OF_VERSIONS, State, scheduler::versions};
+use fleet_core::{AgentSpec, State, scheduler::versions};
 use fleet_proto::error::invalid_field;
 use fleet_types::{FleetName, NodeId};
 use tonic::Status;
@@ -61,24 +60,14 @@ pub(super) fn choose_versions(state: &State, fleet: &FleetName, agents: &mut [Pa
 }
 
 impl Api {
-    /// Returns whether all voters can read agents with a version.
-    pub(super) fn knows_versions(&self) -> bool {
-        self.raft.rules() >= RULES_OF_VERSIONS
-    }
-
-    /// Refuses agents with versions that no node has, and agents that a voter could not read yet.
-    /// Dry runs depend on the second check, because they never reach the proposer.
+    /// Refuses agents with versions that no node has.
     pub(crate) fn check_versions<'a>(
         &self,
         specs: impl Iterator<Item = &'a AgentSpec>,
     ) -> Result<(), Status> {
         // Agents that are alike need one check.
         let mut checked = BTreeSet::new();
-        let rules = self.raft.rules();
         for spec in specs {
-            if spec.min_rules() > rules {
-                return Err(voter_too_old(&[]));
-            }
             let Some(version) = &spec.wants.version else { continue };
             if !checked.insert((&spec.runtime, version)) {
                 continue;

@@ -1,6 +1,6 @@
 //! Checks the stored paths of an agent, and shows the counts of its webhooks.
 
-use fleet_core::{Agent, AgentSpec, State, model::WebhookCounts, rules::RULES_OF_WEBHOOKS};
+use fleet_core::{Agent, AgentSpec, State, model::WebhookCounts};
 use fleet_definition::config_merge::values_at;
 use fleet_proto::{
     convert::api::{count, timestamp},
@@ -28,7 +28,6 @@ impl Api {
         if spec.stored_paths.is_empty() {
             return Ok(());
         }
-        self.check_node_rules(RULES_OF_WEBHOOKS)?;
         let mut public: Vec<String> = spec.public_paths.iter().map(|it| it.0.clone()).collect();
         if let Some(runtime) = self.runtimes.get(&spec.runtime) {
             let listeners =

@@ -1,17 +1,13 @@
 //! Checks, sets and shows the target of the backups.
 
-use fleet_control::{
-    auth::{
-        recovery_code::RecoveryCode,
-        sealing::{Sealed, hide_credentials, open_repository, seal_credentials},
-    },
-    proposer::voter_too_old,
+use fleet_control::auth::{
+    recovery_code::RecoveryCode,
+    sealing::{Sealed, hide_credentials, open_repository, seal_credentials},
 };
 use fleet_core::{
     Operation, Outcome, State,
     commands::SetBackupTarget,
     model::{BackupRun, BackupTarget, Retention},
-    rules::RULES_OF_BACKUP_CA,
 };
 use fleet_proto::{
     convert::api::timestamp,
@@ -190,10 +186,6 @@ impl Api {
         let credentials = complete(&location, given, known)?;
         check_ca(&target.location, &credentials.s3_ca)
             .map_err(|why| invalid("credentials.s3_ca", "", why))?;
-        // The proposer cannot see the CA, because the credentials are encrypted.
-        if !credentials.s3_ca.is_empty() && self.raft.rules() < RULES_OF_BACKUP_CA {
-            return Err(voter_too_old(&[]));
-        }
         let is_present = self
             .raft
             .read(|state| state.backups().is_some_and(|it| it.target.location == target.location));
@@ -212,9 +204,7 @@ impl Api {
             Repository { location: target.location.clone(), credentials: Some(credentials) };
         let target = Some(BackupTarget { salt, sealed, ..target });
         let operation = Operation::SetBackupTarget(SetBackupTarget { target });
-        // The proposer refuses the command while a voter is too old. Create no repository then.
-        let is_new = self.proposer.allows(&operation)
-            && !self.is_done(&request.request_id, &request).await?;
+        let is_new = !self.is_done(&request.request_id, &request).await?;
         let warnings =
             if is_new { self.check_target(&repository, is_present).await? } else { Vec::new() };
         let ticket = ticket(self.change(&request.request_id, &request, operation).await?);

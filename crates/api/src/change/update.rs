@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use fleet_control::auth::links;
-use fleet_control::proposer::voter_too_old;
 use fleet_core::{
-    Agent as Record, ChangeFleet, ChangedAgent, Operation, RULES_OF_CHANGES,
-    RULES_OF_JOINED_CHANGES, State,
+    Agent as Record, ChangeFleet, ChangedAgent, Operation, State,
     commands::Rehearsed,
     model::{Bundle, Parts, RESTART_PART, field_of, is_secret_value},
     scheduler::change::effects,
@@ -284,10 +282,6 @@ impl Api {
         content: &impl Name,
         options: Options<'_>,
     ) -> Result<Updated, Status> {
-        // Refuse before the request is read, so that this reason comes before all others.
-        if self.raft.rules() < RULES_OF_CHANGES {
-            return Err(voter_too_old(&[]));
-        }
         let name = resource::parse_fleet("fleet.name", &fleet.name)?;
         if !options.validate_only
             && let Some(revision) = self.done_at(options.request_id, content).await?
@@ -298,7 +292,6 @@ impl Api {
         let bundles = self.receive_files(&name, Some(&mut fleet), of_agents(&mut agents))?;
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
-        let joins = self.raft.rules() >= RULES_OF_JOINED_CHANGES;
         let op = ChangeFleet {
             fleet: name.clone(),
             config: definition.config,
@@ -311,8 +304,8 @@ impl Api {
             models: definition.models,
             agents,
             at_once: parse_at_once(options.at_once)?,
-            known: known.filter(|_| joins && !options.agents_only),
-            agents_only: joins && options.agents_only,
+            known: known.filter(|_| !options.agents_only),
+            agents_only: options.agents_only,
             trial_ms: parse_trial(options.trial_seconds)?,
             restart: options.restart,
         };
@@ -334,9 +327,6 @@ impl Api {
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.
         self.raft.read(|it| check_allowed(it, &operation)).map_err(|it| from_rejection(&it))?;
-        if !self.proposer.allows(&operation) {
-            return Err(voter_too_old(&[]));
-        }
         if is_change && !options.validate_only {
             self.store_bundles(bundles).await?;
             updated.number =

@@ -22,12 +22,7 @@ mod schedule;
 use std::{sync::Mutex, time::Duration};
 
 use fleet_control::auth::sealing::{keyed_number, open_site, seal_site};
-use fleet_core::{
-    Operation, State,
-    commands::SetSite,
-    model::SitePart,
-    rules::{RULES_OF_CLOSED_DOMAINS, RULES_OF_DOMAINS},
-};
+use fleet_core::{Operation, State, commands::SetSite, model::SitePart};
 use fleet_proto::{
     convert::api::timestamp,
     error::{invalid_field, status},
@@ -134,11 +129,6 @@ impl DomainService for Api {
                 }
                 domain.without_management = true;
             }
-            if domain.without_management {
-                self.check_node_rules(RULES_OF_CLOSED_DOMAINS)?;
-            }
-            // An older node would let agents answer in the origin of the page.
-            self.check_node_rules(RULES_OF_DOMAINS)?;
         }
         let set = self.set_part(SitePart::Domain, domain.as_ref());
         self.change(&request.request_id, &request, set).await?;

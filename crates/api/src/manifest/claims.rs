@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_control::{auth::caller::Caller, proposer::voter_too_old};
+use fleet_control::auth::caller::Caller;
 use fleet_core::{
     Operation, State,
     commands::{ClaimFleets, WantedClaim},
-    rules::{RULES_OF_CLAIMED_PARTS, RULES_OF_CLAIMS},
 };
 use fleet_proto::{
     error::invalid_field,
@@ -93,18 +92,11 @@ impl Api {
         caller: &Caller,
         request: ClaimFleetsRequest,
     ) -> Result<ClaimFleetsResponse, Status> {
-        let mut wanted = parse(&request)?;
+        let wanted = parse(&request)?;
         self.linearize().await?;
-        if self.raft.rules() < RULES_OF_CLAIMS {
-            return Err(voter_too_old(&[]));
-        }
-        if self.raft.rules() < RULES_OF_CLAIMED_PARTS {
-            // A claim on the whole fleet is safe, and an older voter can read it.
-            wanted.iter_mut().for_each(|it| it.parts.clear());
-        }
         let only_reads = request.compared_at.is_none();
         let bytes: usize = request.encoded_len();
-        // A repeat has made a comparison of its own, and an older leader drops the parts.
+        // A repeat has made a comparison of its own, and stored fingerprints lack the parts.
         let content = ClaimFleetsRequest { compared_at: None, parts: Vec::new(), ..request };
         let first = self.done_at(&content.request_id, &content).await?;
         let new_id = if first.is_none() { content.request_id.as_str() } else { "" };

@@ -2,8 +2,8 @@
 
 use fleet_control::{leader::Copies, proposer::Build};
 use fleet_core::{
-    Evidence, FenceNode, HomePlan, NodeStatus, Operation, RULES_OF_HOME_COPIES, Rejection, State,
-    scheduler::failover::{KnownAt, continue_elsewhere, replacements},
+    Evidence, FenceNode, NodeStatus, Operation, Rejection, State,
+    scheduler::failover::{KnownAt, continue_elsewhere},
 };
 use fleet_proto::{
     error::{from_rejection, invalid_field, status},
@@ -26,13 +26,10 @@ fn fence_dead(
     node: NodeId,
     epoch: Epoch,
     by: String,
-    known: Option<KnownAt<'_>>,
+    known: KnownAt<'_>,
 ) -> FenceNode {
     let (evidence, reach, paused) = (Evidence::Asserted { by }, AgentClass::Pinned, false);
-    let (moves, homes) = match known {
-        Some(known) => continue_elsewhere(state, node, reach, &evidence, known),
-        None => (replacements(state, node, reach), HomePlan::default()),
-    };
+    let (moves, homes) = continue_elsewhere(state, node, reach, &evidence, known);
     // Without a time, the agents count as having run until the fence.
     FenceNode { node, epoch, evidence, moves, paused, reach, homes, left: Timestamp(0) }
 }
@@ -63,7 +60,6 @@ impl Api {
             stated_by = by,
             "an operator states that this node has no power"
         );
-        let has_copies = self.raft.rules() >= RULES_OF_HOME_COPIES;
         // Sticky and pinned agents may have run on without a lease until the power was cut.
         let left = clock::cluster_now();
         let copies = self.copies.clone();
@@ -71,7 +67,7 @@ impl Api {
         let build: Build = Box::new(move |draft| {
             let state = draft.planner.state();
             let known = copies.known(state, state.placed_on(node).chain(state.unplaced()));
-            let known = has_copies.then_some(KnownAt { homes: &known, left });
+            let known = KnownAt { homes: &known, left };
             Ok(Operation::FenceNode(fence_dead(state, node, epoch, by, known)))
         });
         let key = idempotency(&request.request_id, &request)?;

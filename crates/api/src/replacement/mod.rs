@@ -8,7 +8,6 @@ use fleet_core::{
     Agent, Operation, Rejection, State,
     commands::ReplaceHome,
     model::{NewHome, ReplacementStage},
-    rules::RULES_OF_REPLACEMENTS,
 };
 use fleet_proto::{
     convert::host::agent_key,
@@ -61,7 +60,7 @@ impl Api {
         match self.read(|state| state.agent(id).map(Agent::is_getting_home)).await? {
             None => Err(from_rejection(&Rejection::AgentUnknown(id.clone()))),
             Some(true) => Err(from_rejection(&Rejection::HomeBeingReplaced(id.clone()))),
-            Some(false) => self.check_node_rules(RULES_OF_REPLACEMENTS),
+            Some(false) => Ok(()),
         }
     }
 

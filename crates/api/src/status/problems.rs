@@ -146,22 +146,7 @@ pub(crate) fn find(
     let unstable = unstable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)));
     found.extend(unstable.map(|(node, why)| about_node(node.id, unstable_node(node, why))));
     nodes(state, stuck, &mut found);
-    found.extend(of_separation(state));
     found
-}
-
-/// Says that agents reach the listeners of other fleets, everywhere or on an older node.
-fn of_separation(state: &State) -> Option<Problem> {
-    let (place, action): (String, &str) = if state.separates_fleets() {
-        let node: NodeId = state.node_before_rules(fleet_core::rules::RULES_OF_SEPARATION)?;
-        (format!("node {}", state.nodes().get(&node)?.name), "upgrade that node")
-    } else {
-        let action: &str = "upgrade all nodes, state `open_ports` for agents that serve other \
-                            fleets directly, and run `fleet-cluster access separate-fleets`";
-        ("their node".into(), action)
-    };
-    let message: String = format!("agents can reach the listeners of other fleets on {place}");
-    Some(problem("FLEETS_NOT_SEPARATED", message, action))
 }
 
 /// Names the nodes for which agents wait after a recovery.

@@ -11,7 +11,6 @@ use fleet_core::{
     Operation, State,
     commands::{DecideTasks, SubmitTasks, WithdrawCalls},
     model::{Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey},
-    rules::RULES_OF_APPROVALS,
 };
 use fleet_proto::{host::HoldCallResponse, resource, storage::StoredCall, v1};
 use fleet_types::{AgentId, FleetName, TaskId, limits::TASK_TEXT_BYTES_MAX};
@@ -115,7 +114,6 @@ impl Api {
             caller: None,
             idle_callers: Vec::new(),
         });
-        self.check_node_rules(RULES_OF_APPROVALS)?;
         self.proposer.commit(None, bytes, Box::new(|_| Ok(submit))).await?;
         let outcome: Option<String> = self.raft.read(|state| {
             state.task(id).filter(|it| !it.is_open()).map(|it| self.outcome_of(state, it))

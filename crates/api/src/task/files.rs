@@ -13,7 +13,6 @@ use fleet_control::{
 use fleet_core::{
     Rejection, State, TaskRejection,
     model::{Task, TaskArchive, TaskState, TaskText, TextKey},
-    rules::RULES_OF_TASK_FILES,
 };
 use fleet_proto::{
     error::{from_rejection, invalid_field, status},
@@ -90,7 +89,6 @@ impl Api {
             _ => Err(from_rejection(&Rejection::FleetUnknown(fleet.clone()))),
         };
         self.read(check).await??;
-        self.check_node_rules(RULES_OF_TASK_FILES)?;
         let fleet: String = fleet.to_string();
         self.transfer().write_upload(WriteUploadRequest { fleet, upload, offset, data }).await
     }
@@ -109,11 +107,7 @@ impl Api {
         }
         let mut names: BTreeSet<String> = BTreeSet::new();
         files.iter().try_for_each(|file| check_file(&file.name, &mut names))?;
-        check_size(files.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add))?;
-        if *clean_workspace || !files.is_empty() || request.result_ttl.is_some() {
-            self.check_node_rules(RULES_OF_TASK_FILES)?;
-        }
-        Ok(())
+        check_size(files.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add))
     }
 
     /// Refuses a clean workspace for a gateway, which would work in its own workspace anyway.

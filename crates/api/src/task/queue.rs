@@ -1,8 +1,7 @@
 //! Fills the parts of a submission that concern its queue, and explains waits in queues.
 
 use fleet_core::{
-    Agent, State, commands::SubmitTasks, model::Task, rules::RULES_OF_QUEUES,
-    scheduler::tasks::paused_until,
+    Agent, State, commands::SubmitTasks, model::Task, scheduler::tasks::paused_until,
 };
 use fleet_proto::error::invalid_field;
 use fleet_runtime::clock;
@@ -46,11 +45,8 @@ impl Api {
         self.observed.report_on(agent, |said| said.is_in_chat) == Some(true)
     }
 
-    /// Adds the group and the knowledge about chats to a submission, if all voters can read them.
+    /// Adds the group and the knowledge about chats to a submission.
     pub(super) fn queued(&self, mut submit: SubmitTasks, group: &Group) -> SubmitTasks {
-        if self.raft.rules() < RULES_OF_QUEUES {
-            return submit;
-        }
         if submit.terms.at_once == 0 && group.single().is_none() {
             submit.terms.group = Some(Box::new(group.clone()));
         }

@@ -9,7 +9,6 @@ use fleet_control::auth::{caller::Caller, sealing::keyed_number};
 use fleet_core::{
     State,
     model::{Question, Task},
-    rules::RULES_OF_TASK_DETAILS,
 };
 use fleet_proto::{resource::MADE_UP_KEY, v1::SubmitTaskRequest};
 use fleet_types::TaskId;
@@ -42,8 +41,7 @@ pub(super) fn is_replayed(state: &State, id: TaskId) -> bool {
 }
 
 impl Api {
-    /// Returns the question of a request; none if the request is no agent's question, or if a voter
-    /// cannot store questions.
+    /// Returns the question of a request; none if the request is no agent's question.
     pub(super) async fn question(
         &self,
         caller: &Caller,
@@ -59,7 +57,6 @@ impl Api {
             [] => rand::random(),
             key => keyed_number(&self.secrets.agent_token_key, key),
         };
-        let is_stored: bool = self.raft.rules() >= RULES_OF_TASK_DETAILS;
-        Ok(attempt.filter(|_| is_stored).map(|attempt| Question { attempt, call }))
+        Ok(attempt.map(|attempt| Question { attempt, call }))
     }
 }

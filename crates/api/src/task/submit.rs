@@ -202,9 +202,6 @@ impl Api {
             let why = "an agent submits one task at a time: leave `each` out";
             return Err(status(Code::PermissionDenied, "NOT_ALLOWED", why, &[]));
         }
-        if request.confirm {
-            self.check_node_rules(fleet_core::rules::RULES_OF_APPROVALS)?;
-        }
         let key = &self.secrets.agent_token_key;
         let usual = TaskTerms::new(caller.name());
         let mut session = request.session.clone();
@@ -232,8 +229,7 @@ impl Api {
             even_if_failed,
             at_once: if each { or(at_once, AT_ONCE) } else { 0 },
             failures_max: or(attempts_max, usual.failures_max),
-            states_default_failures: attempts_max == usual.failures_max
-                && self.stores_stated_defaults(),
+            states_default_failures: attempts_max == usual.failures_max,
             attempt_ms: parse_time("attempt_timeout", request.attempt_timeout, 1)?
                 .unwrap_or(usual.attempt_ms),
             lifetime_ms: parse_time("ttl", request.ttl, 1)?.unwrap_or(usual.lifetime_ms),
@@ -242,11 +238,6 @@ impl Api {
             keep_ms: super::files::parse_keep(request.result_ttl)?,
             ..usual
         })
-    }
-
-    /// Returns whether all voters can tell a stated default of attempts from no statement.
-    pub(crate) fn stores_stated_defaults(&self) -> bool {
-        self.raft.rules() >= fleet_core::rules::RULES_OF_COMPATIBILITY
     }
 
     /// Returns the id of a submission.

@@ -227,11 +227,6 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     let new = args.save.as_deref().map(new_file).transpose()?;
     let context = context_for_grant(client, own).await?;
     let known = if args.fleets.is_empty() { Vec::new() } else { list_fleets(client).await?.fleets };
-    if args.once || args.email.is_some() || args.group.is_some() || !args.may.is_empty() {
-        fleet_manifest::older_leader::require_hosting(client).await?;
-    }
-    let approves: bool = args.may.iter().any(|it| it == "approve");
-    fleet_manifest::older_leader::require_approvals(client, approves).await?;
     let request = request(&args);
     let answer = call!(client, GrantServiceClient::create_grant, request).await?;
     let people = answer.grant.as_ref().map(people).unwrap_or_default();

@@ -93,7 +93,6 @@ pub async fn run(global: &Global, command: Compatibility) -> Result<ExitCode> {
                 refusals_skip_fallbacks: stated.refusals_skip_fallbacks,
                 trials_ignore_chats: stated.trials_ignore_chats,
             };
-            fleet_manifest::older_leader::require_settings(&client, compatibility).await?;
             let request = SetCompatibilityRequest {
                 compatibility: Some(compatibility),
                 request_id: request_id(),

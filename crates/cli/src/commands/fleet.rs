@@ -7,10 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
-use fleet_manifest::{
-    older_leader,
-    words::{limits::name_new_routes, secrets::named_secrets},
-};
+use fleet_manifest::words::{limits::name_new_routes, secrets::named_secrets};
 use fleet_proto::v1::{
     self, CreateFleetRequest, RestartFleetRequest, UpdateFleetRequest,
     change_service_client::ChangeServiceClient, fleet_service_client::FleetServiceClient,
@@ -407,7 +404,6 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     let (mut fleet, mut mask) = (before.clone(), Mask::default());
     args.remove(&mut fleet, &mut mask)?;
     args.definition.write(&mut fleet, &mut mask)?;
-    older_leader::check(client, &[&fleet], &[]).await?;
     name_new_routes(&crate::output::note, &name, &before, &fleet);
     models::name_missing_providers(client, &fleet).await;
     if let Some(version) = &args.version {
@@ -490,7 +486,6 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         Fleet::Create { name, definition } => {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
-            older_leader::check(&client, &[&fleet], &[]).await?;
             models::name_missing_providers(&client, &fleet).await;
             name_missing(&client, &name, &named_secrets(&fleet)).await?;
             create(global, &client, name, fleet).await?;

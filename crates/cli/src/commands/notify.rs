@@ -116,7 +116,6 @@ async fn add(client: &Client, args: Add) -> Result<()> {
     let signing_key = target.signing_key.clone();
     let mut usual_name = short(target.kind().as_str_name());
     if let Some(fleet) = &args.fleet {
-        fleet_manifest::older_leader::require_hosting(client).await?;
         usual_name = format!("{fleet}-{usual_name}");
     }
     let name = args.name.unwrap_or(usual_name);

@@ -41,7 +41,6 @@ pub use self::{diff::forget_ignored_environment, lines::Line, review::ReviewedPl
 use crate::{
     format::Contents,
     keys::key_of,
-    older_leader,
     refusal::{Refusal, why},
     runtimes,
     session::Session,
@@ -315,12 +314,7 @@ pub(crate) async fn rehearse_all(
     for fleet in stated {
         compared.push(compare(session, fleet, options).await?);
     }
-    let fleets: Vec<_> = compared.iter().map(|it| &it.fleet).collect();
-    let specs: Vec<_> = compared.iter().flat_map(Compared::specs).map(|(_, spec)| spec).collect();
-    older_leader::check(session.client, &fleets, &specs).await?;
-    if compared.iter().any(|it| it.sets.unpacked_bytes() > 0) {
-        older_leader::require(session.client, fleet_core::rules::RULES_OF_COMPRESSED_FILES).await?;
-    }
+
     let runtimes = runtimes::list(session.client).await?;
     for fleet in &compared {
         name_missing(session.client, session.note, &fleet.name, &secret_names(session, fleet))

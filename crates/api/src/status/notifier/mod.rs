@@ -26,7 +26,6 @@ use fleet_core::{
     Operation, Rejection, State,
     commands::{CreateNotifier, DeleteNotifier},
     model::{Notifier, ToldProblem},
-    rules::RULES_OF_NOTIFIERS,
 };
 use fleet_proto::{
     convert::api::timestamp,
@@ -140,7 +139,6 @@ impl NotifierService for Api {
         let root = &self.secrets.agent_token_key;
         request.target = Some(hide_target(root, &target));
         if !self.is_done(&request.request_id, &request).await? {
-            self.check_node_rules(RULES_OF_NOTIFIERS)?;
             let is_free =
                 self.read(|state| state.check_new_notifier(&name, fleet.as_ref())).await?;
             is_free.map_err(|rejection| from_rejection(&rejection))?;

@@ -18,7 +18,6 @@ use fleet_core::{
     Operation, Rejection, State,
     commands::EndTelling,
     model::{GrantRole, Notifier, Task, Tell, TextKey, Told},
-    rules::RULES_OF_SUPPORT,
 };
 use fleet_proto::{
     convert::{api::timestamp, tell},
@@ -76,7 +75,6 @@ impl Api {
     ) -> Result<Option<Box<Tell>>, Status> {
         let Some(stated) = stated else { return Ok(None) };
         caller.check_role_for(SAY)?;
-        self.check_node_rules(RULES_OF_SUPPORT)?;
         let place = tell::parse(field, stated)?;
         let is_open = |it: Notifier| it.fleet.is_some() || caller.role() == GrantRole::Admin;
         if let Tell::Notifier(name) = &place

@@ -106,7 +106,6 @@ pub async fn run(global: &Global, client: &Client, args: CreateAgent) -> Result<
     let mut proof = ready::request(&name, Goal::Ready, args.wait)?;
     proof.trial = args.trial.and_then(duration);
     proof.ignore_logins = false;
-    fleet_manifest::older_leader::check(client, &[], &[&spec]).await?;
     let secrets = named_secrets(&spec);
     let desired = if args.stopped { DesiredState::Stopped } else { DesiredState::Running };
     let agent =

@@ -165,7 +165,6 @@ pub async fn run(global: &Global, client: &Client, args: UpdateAgent) -> Result<
     let now = get_agent(client, &name).await?.agent.unwrap_or_default();
     let request = request(args, v1::Agent { name, ..now })?;
     let spec = request.agent.clone().and_then(|agent| agent.spec).unwrap_or_default();
-    fleet_manifest::older_leader::check(client, &[], &[&spec]).await?;
     let mut answer = call!(client, ChangeServiceClient::update_agent, request).await?;
     name_missing(client, id.fleet.as_str(), &named_secrets(&spec)).await?;
     let effect: ChangeEffect = answer.effect.clone().unwrap_or_default();

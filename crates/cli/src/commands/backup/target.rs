@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
-use fleet_manifest::older_leader;
 use fleet_proto::v1::{
     BackupRetention, BackupRun, BackupStatus, BackupTarget, ClearBackupTargetRequest,
     GetBackupStatusRequest, GetBackupStatusResponse, SetBackupTargetRequest, StartBackupRequest,
@@ -143,9 +142,6 @@ pub(super) fn report(status: &BackupStatus) -> Result<()> {
 /// Sets the target, and waits for the first backup.
 pub async fn set(global: &Global, client: &Client, args: &To) -> Result<()> {
     let credentials = Some(args.credentials.read(&args.location)?);
-    if credentials.as_ref().is_some_and(|it| !it.s3_ca.is_empty()) {
-        older_leader::require_backup_ca(client).await?;
-    }
     let present = ask(client).await?.status.and_then(|status| status.target);
     let target = Some(args.target(present.unwrap_or_default()));
     let request = SetBackupTargetRequest { target, credentials, request_id: request_id() };

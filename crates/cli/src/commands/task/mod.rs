@@ -240,7 +240,6 @@ async fn chosen(client: &Client, args: &List) -> Result<ListTasksResponse> {
     let states: Vec<i32> = args.states.iter().map(|it| State::from(*it).into()).collect();
     let mut request = ListTasksRequest { parent: "fleets/-".into(), states, ..Default::default() };
     let needs_approval: bool = args.needs_approval;
-    fleet_manifest::older_leader::require_approvals(client, needs_approval).await?;
     request.needs_approval = needs_approval;
     let Some(of) = args.of.as_ref().or(args.named.as_ref()) else {
         return Ok(list(client, request, limit).await?);

@@ -12,12 +12,11 @@ use clap::{Parser, value_parser};
 use fleet_client::Client;
 use fleet_proto::{
     resource::shortened,
-    v1::{ListTaskFilesRequest, SubmitTaskRequest, task_service_client::TaskServiceClient},
+    v1::{SubmitTaskRequest, task_service_client::TaskServiceClient},
 };
 use fleet_text::Text;
 use fleet_types::limits::{TASK_ATTEMPTS_MAX, TASK_SECONDS_MAX, TASK_TEXT_BYTES_MAX};
 use prost_types::Duration;
-use tonic::Code;
 
 use super::{
     inputs::Inputs,
@@ -28,7 +27,6 @@ use super::{
 use crate::{
     args::{Global, seconds},
     client::{call, request_id},
-    exit::is_unanswered,
     output::{number_of, print},
 };
 
@@ -191,25 +189,6 @@ impl Submit {
     }
 }
 
-/// Refuses options that a leader of an earlier release would ignore.
-async fn check_leader(client: &Client, request: &SubmitTaskRequest) -> Result<()> {
-    fleet_manifest::older_leader::require_tell(client, request.tell.as_ref()).await?;
-    fleet_manifest::older_leader::require_approvals(client, request.confirm).await?;
-    let SubmitTaskRequest { title, priority, clean_workspace, result_ttl, parent, .. } = request;
-    if title.is_empty() && *priority == 0 && !clean_workspace && result_ttl.is_none() {
-        return Ok(());
-    }
-    // This call is as new as the options. A new leader answers that the task does not exist.
-    let probe: ListTaskFilesRequest =
-        ListTaskFilesRequest { name: format!("{parent}/tasks/{:016x}", 0) };
-    match call!(client, TaskServiceClient::list_task_files, probe).await {
-        Err(status) if status.code() == Code::Unimplemented || is_unanswered(&status) => {
-            Err(status.into())
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Warns if a lone --file is the prompt although standard input may have the intended prompt.
 ///
 /// A refusal would break scripts that submit tasks in a loop over their standard input.
@@ -230,7 +209,6 @@ pub(super) async fn run(global: &Global, client: &Client, args: Submit) -> Resul
     warn_of_unread_input(&args.sources().0);
     let inputs: Inputs = Inputs::find(args.sources().1)?;
     let mut request: SubmitTaskRequest = args.request()?;
-    check_leader(client, &request).await?;
     inputs.send(client, &mut request).await?;
     let answer = call!(client, TaskServiceClient::submit_task, request).await?;
     let name = shortened(&answer.name);
