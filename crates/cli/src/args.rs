@@ -46,7 +46,6 @@ pub struct Global {
     /// Longest time to look for a node that answers, like 10 (seconds) or 1m
     #[arg(
         long,
-        alias = "patience",
         global = true,
         help_heading = GLOBAL,
         default_value = "10",

@@ -4,7 +4,6 @@
 pub mod clock;
 mod config;
 pub mod journal;
-mod moved_targets;
 pub mod priority;
 pub mod stop_signal;
 pub mod task;

@@ -12,7 +12,7 @@ use nix::{
 };
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use crate::{LogFormat, journal, moved_targets};
+use crate::{LogFormat, journal};
 
 /// Maximum time in seconds that logging a panic may delay the end of the process, because the log
 /// may hang.
@@ -36,8 +36,7 @@ pub fn check(filter: &str) -> Result<(), String> {
 /// A line that cannot be written is lost and has no other effect, because standard error may be a
 /// pipe without a reader or a file on a full disk.
 pub fn start(level: &str, format: LogFormat) {
-    let filter =
-        EnvFilter::try_new(moved_targets::extend(level)).unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = EnvFilter::try_new(level).unwrap_or_else(|_| EnvFilter::new("info"));
     // This module dumps each message that arrives after Raft has stopped. The daemon logs the
     // reason for the stop by itself.
     let filter = filter.add_directive("openraft::raft::raft_inner=off".parse().expect("a filter"));

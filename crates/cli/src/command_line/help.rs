@@ -271,7 +271,7 @@ mod tests {
         }
         assert!(refusal("-h").contains("Exit codes:"));
         let help = refusal("agent create -h");
-        assert!(help.contains("\nLimits:\n") && !help.contains("--runtime-version"), "{help}");
+        assert!(help.contains("\nLimits:\n"), "{help}");
     }
 
     #[test]

@@ -230,7 +230,6 @@ pub enum Command {
     /// Without a rule, the command shows the present rule and whether failover is paused now.
     ///
     /// Example: `fleet-cluster failover automatic --lost-max 30`
-    #[command(alias = "moves")]
     Failover(Failover),
     /// Show or set how agents are placed, and show the room that is left
     #[command(subcommand)]
@@ -354,37 +353,6 @@ mod tests {
                 Err(refusal) => panic!("{line}: {refusal}"),
             });
             assert_eq!(typed_as, meant_as, "{typed}");
-        }
-    }
-
-    #[test]
-    fn earlier_names_still_work() {
-        let table = [
-            ("moves", "failover"),
-            ("moves always", "failover always"),
-            ("moves never", "failover never"),
-            ("moves automatic --lost-max 30", "failover automatic --lost-max 30"),
-            ("--patience 3 status", "--connect-timeout 3 status"),
-            ("status --patience=1m", "status --connect-timeout=1m"),
-            ("agent create f/a --on rack=r1", "agent create f/a --node-label rack=r1"),
-            ("agent create f/a --apart", "agent create f/a --distinct-nodes"),
-            (
-                "fleet create f --on a=b --on c=d",
-                "fleet create f --node-label a=b --node-label c=d",
-            ),
-            ("fleet create f --apart", "fleet create f --distinct-nodes"),
-            ("agent update f/a --runtime-version 2", "agent update f/a --min-version 2"),
-            #[cfg(feature = "server")]
-            ("backup create file", "backup export-state file"),
-        ];
-        for (earlier, present) in table {
-            let [earlier_means, present_means] = [earlier, present].map(|typed| {
-                let words = ["fleet-cluster"].into_iter().chain(typed.split(' '));
-                let parsed = Args::command().try_get_matches_from(words);
-                format!("{:?}", parsed.unwrap_or_else(|refusal| panic!("{typed}: {refusal}")))
-            });
-            assert_eq!(earlier_means, present_means, "{earlier}");
-            assert!(read(earlier).is_ok(), "{earlier}");
         }
     }
 

@@ -1,6 +1,7 @@
-//! Every command and option of a release still parses, by each of its names.
+//! Every command and option of the last release still parses, by each of its names.
 //!
-//! `released.txt` has one spelling in each line, and only grows. `RELEASE=1` adds the present ones.
+//! `released.txt` has one spelling in each line. `RELEASE=1` records the present ones. A name leaves
+//! the file only together with an upgrade step in the changelog.
 
 use std::{collections::BTreeSet, env, fs};
 
@@ -43,13 +44,12 @@ fn every_released_spelling_still_parses() {
     let file = env::var("CARGO_MANIFEST_DIR").unwrap() + "/src/command_line/released.txt";
     let mut root = Args::command();
     let present = spellings(&root);
-    let mut released: BTreeSet<String> =
-        fs::read_to_string(&file).unwrap().lines().map(Into::into).collect();
     if env::var("RELEASE").is_ok_and(|it| it == "1") {
-        released.extend(present.clone());
-        fs::write(&file, released.iter().map(|line| line.clone() + "\n").collect::<String>())
+        fs::write(&file, present.iter().map(|line| line.clone() + "\n").collect::<String>())
             .unwrap();
     }
+    let released: Vec<String> =
+        fs::read_to_string(&file).unwrap().lines().map(Into::into).collect();
     assert!(released.len() > 500, "only {} spellings", released.len());
 
     // A line lacks the other arguments of its command, and not every option takes the value 1.
@@ -61,10 +61,26 @@ fn every_released_spelling_still_parses() {
         ErrorKind::ValueValidation,
     ];
     for line in &released {
-        assert!(present.contains(&with_present_names(&root, line)), "keep `{line}` as an alias");
+        assert!(present.contains(&with_present_names(&root, line)), "`{line}` was released");
         let words = ["fleet-cluster"].into_iter().chain(line.split(' '));
         if let Err(refusal) = root.try_get_matches_from_mut(words) {
             assert!(harmless.contains(&refusal.kind()), "{line}: {refusal}");
         }
     }
+}
+
+#[cfg(feature = "server")]
+#[test]
+fn the_units_of_systemd_call_present_commands() {
+    let folder = env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../scripts/systemd";
+    let mut calls: usize = 0;
+    for unit in fs::read_dir(folder).unwrap() {
+        let text = fs::read_to_string(unit.unwrap().path()).unwrap();
+        for (_, words) in text.lines().filter_map(|line| line.split_once("bin/fleet-cluster ")) {
+            let all = ["fleet-cluster"].into_iter().chain(words.split(' '));
+            Args::command().try_get_matches_from(all).unwrap_or_else(|it| panic!("{words}: {it}"));
+            calls += 1;
+        }
+    }
+    assert!(calls >= 3, "only {calls} calls");
 }

@@ -53,7 +53,7 @@ pub fn home_rule(policy: Option<HomePolicy>) -> String {
 #[derive(Parser)]
 pub struct Wants {
     /// Use only nodes with this label, like rack=r1; may be repeated
-    #[arg(long = "node-label", alias = "on", value_parser = pair, value_name = "KEY=VALUE")]
+    #[arg(long = "node-label", value_parser = pair, value_name = "KEY=VALUE")]
     pub node_labels: Vec<(String, String)>,
     /// Memory that the node reserves for the agent, like 512M or 2G; 0 for the default
     #[arg(long, value_parser = size, value_name = "SIZE")]
@@ -68,12 +68,11 @@ pub struct Wants {
     #[arg(long, value_parser = cores, value_name = "CORES")]
     pub request_cpus: Option<u32>,
     /// Use only nodes whose runtime has this version or a newer one, like 2026.9.6
-    #[arg(long = "min-version", alias = "runtime-version", value_name = "VERSION")]
+    #[arg(long = "min-version", value_name = "VERSION")]
     pub runtime_version: Option<String>,
     /// Share no node with other agents of the fleet that have this option [default: false]
     #[arg(
         long,
-        alias = "apart",
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "true",

@@ -33,7 +33,6 @@ pub enum Local {
     /// the keys and the secrets are encrypted.
     ///
     /// Example: `fleet-cluster backup export-state shop.backup`
-    #[command(alias = "create")]
     ExportState {
         /// The new file [default: a file in /var/backups/fleet-cluster, where the latest 14 stay]
         file: Option<PathBuf>,
