@@ -104,7 +104,6 @@ fn parse_token(token: &str) -> Result<BTreeMap<NodeId, u64>, Status> {
 /// Returns the reason why a node has given no actions, in words that follow its name.
 fn why_unasked(error: &Status) -> &'static str {
     match error.code() {
-        Code::Unimplemented | Code::PermissionDenied => "runs a release that logs no actions",
         Code::DataLoss => "cannot read its log of actions",
         _ => "does not answer",
     }

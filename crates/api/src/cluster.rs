@@ -270,9 +270,6 @@ impl ClusterService for Api {
         self.linearize().await?;
         let counts = self.count_agents(caller.clone()).await?;
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
-        if !request.get_ref().all_hints {
-            status.problems.retain(|it| !fleet_proto::problems::is_later_hint(&it.reason));
-        }
         listing::shorten(&mut status);
         self.board.date(&mut status.problems);
         if caller.role() == fleet_core::model::GrantRole::Owner {

@@ -42,14 +42,7 @@ async fn tidy(
 ) -> Result<TidyHomeResponse, Status> {
     let request: TidyHomeRequest =
         TidyHomeRequest { agent: Some(agent_key(id)), action: action.into(), paths };
-    match host.client.tidy_home(request).await {
-        Err(status) if status.code() == Code::Unimplemented => Err(refused(
-            "NOT_SUPPORTED",
-            format!("node {} runs an older release; upgrade the node", host.name),
-            id,
-        )),
-        answer => Ok(answer?.into_inner()),
-    }
+    Ok(host.client.tidy_home(request).await?.into_inner())
 }
 
 impl Api {

@@ -57,8 +57,8 @@ impl<T: Message> Page<T> {
     /// `INVALID_ARGUMENT` when the caller's token continues another list.
     pub(super) fn tied_to(mut self, filters: &impl Name) -> Result<Self, Status> {
         let filters = format!("{:016x}", fingerprint(filters));
-        // A token of a leader with an older build has no fingerprint.
-        if let Some((last, stated)) = self.after.split_once(SEPARATOR) {
+        if !self.after.is_empty() {
+            let (last, stated) = self.after.split_once(SEPARATOR).unwrap_or_default();
             if last.is_empty() || stated != filters {
                 let why =
                     "belongs to a request with other fields: leave it out to begin a new list";
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(token, "fleets/a/agents/x~7ea4423aa1a82f46", "released leaders read this form");
         let after_last = Bound::Excluded(last.to_owned());
         assert_eq!(start(&page("fleets/a", &token).unwrap()), after_last);
-        assert_eq!(start(&page("fleets/a", last).unwrap()), after_last, "of an older leader");
+        assert!(page("fleets/a", last).is_err(), "a token needs its fingerprint");
         for other in ["fleets/b", "fleets/-"] {
             let refused = page(other, &token).err().unwrap();
             assert_eq!(reason(&refused).as_deref(), Some("PAGE_TOKEN_INVALID"));

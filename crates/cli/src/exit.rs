@@ -78,9 +78,6 @@ fn of_status(status: &Status) -> u8 {
 fn in_words(status: &Status) -> String {
     match std::error::Error::source(status) {
         Some(_) => format!("the connection to the node failed: {}", fleet_client::cause(status)),
-        None if status.code() == Code::Unimplemented && status.message().is_empty() => {
-            "a node runs an older version without this feature: upgrade all nodes first".into()
-        }
         None => message(status),
     }
 }

@@ -50,7 +50,7 @@ fn broke_off(status: &Status) -> bool {
 pub(crate) fn had_no_effect(status: &Status) -> bool {
     let mut causes = successors(status.source(), |cause| (*cause).source());
     let is_refused: bool = match reason(status).as_deref() {
-        // The named node did not answer. Earlier releases do not say whether the call was sent.
+        // The named node did not answer. The metadata says whether the call was sent.
         Some("AGENT_AWAY") if metadata(status, "node").is_some() => {
             metadata(status, "outcome").is_some_and(|outcome| outcome == "none")
         }

@@ -251,7 +251,7 @@ pub async fn join(
 /// Asks the cluster at `address` to try the ports of this machine, whose API will be at `own`.
 ///
 /// # Errors
-/// As [`join()`]. A cluster of an earlier release refuses the call with `NOT_ALLOWED`.
+/// As [`join()`].
 pub async fn check_join(
     address: &HostPort,
     token: &Token,

@@ -220,13 +220,7 @@ impl Download {
             let request: GetTaskResultRequest = self.next.clone();
             async move { TaskServiceClient::new(link).get_task_result(request).await }
         };
-        let GetTaskResultResponse { data, size_bytes } = match self.client.call(read).await {
-            Err(error) if error.code() == Code::Unimplemented => {
-                let why: &str = "the cluster has not kept the whole result; upgrade the cluster";
-                return Err(status(Code::NotFound, "RESULT_GONE", why, &[]));
-            }
-            answer => answer?,
-        };
+        let GetTaskResultResponse { data, size_bytes } = self.client.call(read).await?;
         self.size = Some(size_bytes);
         self.next.offset += data.len() as u64;
         if data.is_empty() && self.next.offset < size_bytes {

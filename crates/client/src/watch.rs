@@ -17,12 +17,7 @@ pub async fn open(client: &Client, resume_token: &str) -> Result<Streaming<Watch
         let request = WatchRequest { resume_token: resume_token.into() };
         async move { WatchServiceClient::new(channel).watch(request).await }
     };
-    client.with_attempt(SILENCE_MAX).call(watch).await.map_err(|status| match status.code() {
-        Code::Unimplemented => Status::failed_precondition(
-            "the node that leads runs an older version that cannot be watched: upgrade it first",
-        ),
-        _ => status,
-    })
+    client.with_attempt(SILENCE_MAX).call(watch).await
 }
 
 /// Returns the next response. After an error, the caller opens the stream again.

@@ -23,6 +23,9 @@ pub fn key_of(field: &str) -> String {
 /// Returns the message of a refusal, in which the key of a manifest stands for the field of the
 /// API.
 pub fn message(status: &Status) -> String {
+    if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
+        return "a node runs an older version without this feature: upgrade all nodes first".into();
+    }
     let field = metadata(status, "field").unwrap_or_default();
     let field = field.rsplit("].").next().unwrap_or_default();
     if field.is_empty() {

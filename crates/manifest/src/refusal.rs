@@ -61,14 +61,8 @@ impl Refusal {
 
 /// Returns the message of a refusal with its stable reason.
 pub(crate) fn why(status: &Status) -> String {
-    let why = match status.code() {
-        Code::Unimplemented => {
-            "the node that leads runs an older version: upgrade it first".to_owned()
-        }
-        _ => message(status),
-    };
     let reason = reason(status).unwrap_or_else(|| format!("{:?}", status.code()));
-    format!("{why} [{reason}]")
+    format!("{} [{reason}]", message(status))
 }
 
 impl From<Status> for Refusal {

@@ -121,8 +121,7 @@ export function problemsOf({ name }, { problems }) {
 /** @type {(agent: Agent, health: Health) => Standing & {serves?: boolean}} */
 export function standingOf(agent, health) {
   if (!agent.shouldRun) return { look: "stopped", words: agent.state === "stopped" ? "Stopped" : "Stopping" };
-  // A leader of release 0.4.0 gives no condition, so only its problems tell of trouble.
-  const reason = agent.reason ?? (agent.state === "ready" ? "serving" : "unknown");
+  const reason = agent.reason ?? "unknown";
   const channels = agent.channels.filter((it) => it.state !== "off");
   const down = channels.filter((it) => ["failing", "not-linked"].includes(it.state));
   if (["channel-failing", "channel-not-linked"].includes(reason) && down.length > 0) {

@@ -27,9 +27,7 @@ const METHODS = {
 
 /** @type {(agent: Agent, feature: keyof typeof METHODS) => boolean} Asks agent and grant. */
 export function offers(agent, feature) {
-  // A leader of release 0.4.0 gives neither a condition nor features.
-  const features = agent.reason ? agent.features : ["admit", "chat", "link"];
-  return features.includes(feature) && may(METHODS[feature]);
+  return agent.features.includes(feature) && may(METHODS[feature]);
 }
 
 /** @type {(place: string, text: string, isMain?: boolean) => HTMLElement} */

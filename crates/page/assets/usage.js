@@ -67,8 +67,7 @@ function chart({ days }, today, unit, currency, budget) {
 /** @type {(usage: Usage, currency: string) => (HTMLElement | false)[]} */
 export function usagePanel(usage, currency) {
   if (!usage.isKnown && usage.budgets.length === 0) return [element("p.dim", "No usage has been counted.")];
-  // A leader of release 0.3.0 does not name its day.
-  const today = usage.today || new Date().toISOString().slice(0, 10);
+  const { today } = usage;
   const days = Object.entries(usage.days).filter(([day]) => day.startsWith(today.slice(0, 8)));
   const sum = (field) => days.reduce((all, [, day]) => all + day[field], 0);
   const budgets = usage.budgets.toSorted((a, b) => b.used / b.limit - a.used / a.limit);

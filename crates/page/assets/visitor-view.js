@@ -18,7 +18,7 @@ const ICONS = {
 // Distance from the end within which the chat follows new messages, in pixels.
 const FOLLOW_PX = 80;
 
-/** @type {Record<string, unknown>} A bot of release 0.6.0 states nothing. */
+/** @type {Record<string, unknown>} */
 const stated = JSON.parse(document.querySelector("#look")?.textContent ?? "") ?? {};
 const [title, color, greeting, notice] = ["title", "color", "greeting", "notice"]
   .map((it) => String(stated[it] || ""));

@@ -124,8 +124,7 @@ async function receive(slackS) {
   if (!news.messages) return;
   ({ messages, version } = news);
   isEmpty = messages.length === 0;
-  // A bot of release 0.6.0 tells no state.
-  state = news.state ?? { is_writing: messages.at(-1)?.own };
+  state = news.state;
 }
 
 /** @type {(ms: number) => Promise<unknown>} A new message ends the pause. */

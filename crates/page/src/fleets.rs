@@ -40,7 +40,7 @@ const TASKS: i32 = 20;
 /// Number of days of usage, which cover the present month.
 const USAGE_DAYS: u32 = 31;
 
-/// Makes a call; returns none if the visitor's role or an older leader lacks the method.
+/// Makes a call; returns none if the visitor's role lacks the method.
 async fn if_allowed<T>(
     visitor: &Visitor,
     method: &str,
@@ -50,9 +50,7 @@ async fn if_allowed<T>(
         return Ok(None);
     }
     match call.await {
-        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
-            Ok(None)
-        }
+        Err(status) if status.code() == Code::PermissionDenied => Ok(None),
         answer => answer.map(Some),
     }
 }

@@ -4,7 +4,7 @@
 const SECTIONS: &[(&str, &[&str])] = &[
     (
         "guides/troubleshooting.md#an-agent-does-not-run",
-        &["AGENT_PENDING", "AGENT_UNREADY", "AGENT_UNKNOWN", "AGENTS_UNWELL", "AGENT_RUNS_TWICE"],
+        &["AGENT_PENDING", "AGENT_UNREADY", "AGENT_UNKNOWN", "AGENT_RUNS_TWICE"],
     ),
     (
         "guides/troubleshooting.md#a-node-is-down",

@@ -48,7 +48,6 @@ pub const KINDS: &[ProblemKind] = &[
     kind("AGENT_MESSAGES_FAILING", Critical, "the messages of {} keep failing", "agent logs {}"),
     kind("AGENT_MESSAGE_UNANSWERED", Critical, "{} keeps guests waiting", "agent get {}"),
     kind("AGENT_CHANNEL_DOWN", Critical, "{} has a channel that is down", "agent get {}"),
-    kind("AGENTS_UNWELL", Critical, "further agents have problems", "agent list"),
     kind("ROUTE_BROKEN", Critical, "a model route of {} is broken", "fleet get {}"),
     kind("BUDGET_SPENT", Critical, "{} has spent its budget", "usage"),
     kind("PRICE_MISSING", Critical, "{} cannot call its model without a price", "agent get {}"),
@@ -129,16 +128,6 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NODES_UNEVEN", Hint, "working agents keep the nodes uneven", "rebalance"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];
-
-/// The hints of release 0.4.0.
-const RELEASED_HINTS: [&str; 5] =
-    ["BACKUP_REPAIRED", "FLEETS_NOT_SEPARATED", "NODE_DEGRADED", "SWAP_TIGHT", "SWAP_UNUSED"];
-
-/// Returns whether a reason is that of a hint which release 0.4.0 does not know.
-pub fn is_later_hint(reason: &str) -> bool {
-    !RELEASED_HINTS.contains(&reason)
-        && KINDS.iter().any(|kind| kind.reason == reason && kind.severity == Hint)
-}
 
 /// Sets the fields of a problem that follow from its reason and the name of its subject.
 pub fn complete(problem: &mut Problem, name: &str) {

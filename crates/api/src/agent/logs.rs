@@ -7,10 +7,7 @@ use fleet_core::{NodeAddress, State};
 use fleet_proto::{
     convert::host::agent_key,
     error::{invalid_field, status},
-    host::{
-        TailLogsRequest, TailLogsResponse, agent_host_service_client::AgentHostServiceClient,
-        log_service_client::LogServiceClient,
-    },
+    host::{TailLogsRequest, TailLogsResponse, log_service_client::LogServiceClient},
     resource,
     v1::{TailAgentLogsRequest, TailAgentLogsResponse},
 };
@@ -47,16 +44,7 @@ impl Api {
         request: TailLogsRequest,
     ) -> Result<Response<Streaming<TailLogsResponse>>, Status> {
         let channel = connect_node(&self.identity, node, &address.api)?;
-        match LogServiceClient::new(channel).tail_logs(request.clone()).await {
-            // Nodes of earlier releases read logs on the listener for consensus.
-            Err(status)
-                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-            {
-                let channel = connect_node(&self.identity, node, &address.peer)?;
-                AgentHostServiceClient::new(channel).tail_logs(request).await
-            }
-            answer => answer,
-        }
+        LogServiceClient::new(channel).tail_logs(request).await
     }
 
     /// Returns the last lines of an agent's log, and all further lines if the request asks for

@@ -91,12 +91,6 @@ impl Api {
                 }
                 warnings.push(why);
             }
-            if !answer.has_tried_object {
-                warnings.push(format!(
-                    "node {name} runs an older version, and has only opened the repository: repeat \
-                     the command after the upgrade"
-                ));
-            }
             if answer.is_on_own_disk {
                 warnings.push(format!(
                     "the folder lies on a disk of node {name}, so the backups are lost with that \

@@ -113,7 +113,7 @@ impl DomainService for Api {
         let request = request.into_inner();
         let mut domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
         if let Some(domain) = &mut domain {
-            // An older client cannot state this setting, and must not open management unasked.
+            // A request that omits the setting must not open management.
             let present = self.raft.read(|state| self.certification(state));
             if present.is_some_and(|it| it.domain.without_management) && !domain.without_management
             {

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_proto::{
-    problems::{complete, fleet_of},
+    problems::fleet_of,
     v1::{ClusterStatus, Problem},
 };
-
-use super::problems::of_more;
 
 /// Most problems of one reason in an answer.
 const LISTED_MAX: usize = 100;
@@ -26,21 +24,13 @@ pub(crate) fn shorten(status: &mut ClusterStatus) -> Vec<Problem> {
         by_reason.entry(reason).or_default().push((*rank, position));
     }
     let mut listed: BTreeSet<usize> = BTreeSet::new();
-    let mut unlisted_agents: usize = 0;
     for (reason, mut ranked) in by_reason {
         ranked.sort_unstable();
         listed.extend(ranked.iter().take(LISTED_MAX).map(|(_, position)| position));
         if let unlisted @ 1.. = ranked.len().saturating_sub(LISTED_MAX) {
             status.unlisted_problems.insert(reason.into(), unlisted.try_into().unwrap_or(u32::MAX));
-            unlisted_agents += if reason.starts_with("AGENT_") { unlisted } else { 0 };
         }
     }
     status.problems = listed.into_iter().map(|position| all[position].clone()).collect();
-    // Clients of earlier releases know only this sign of a shortened list.
-    if unlisted_agents > 0 {
-        let mut more: Problem = of_more(unlisted_agents);
-        complete(&mut more, "");
-        status.problems.push(more);
-    }
     all
 }

@@ -704,12 +704,6 @@ pub(crate) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<
         .collect()
 }
 
-/// Sums up the agents with problems that are not listed one by one.
-pub(crate) fn of_more(count: usize) -> Problem {
-    let message = format!("{count} more agents have problems");
-    problem("AGENTS_UNWELL", message, "see `fleet-cluster agent list`")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,11 +2,9 @@
 //! documentation.
 
 /// Pairs of a text that occurs in a node's report, and the remedy.
-const REMEDIES: [(&str, &str); 15] = [
+const REMEDIES: [(&str, &str); 14] = [
     ("Landlock is off", "run a kernel with `landlock` among its security modules (`lsm=` at boot)"),
     ("but has no rules for", "Linux 6.12 or newer has all rules"),
-    // Earlier releases do not say which of the two is the case.
-    ("no Landlock, or", "run Linux 6.12 or newer with `landlock` among its security modules"),
     ("seccomp", "no agent can start there: run a kernel with CONFIG_SECCOMP_FILTER"),
     (
         "no control group limits",
@@ -57,7 +55,7 @@ mod tests {
     #[test]
     fn each_lack_has_its_remedy() {
         let table = [
-            ("no Landlock, or one older than version 6 (Linux 6.12)", "6.12 or newer"),
+            ("Landlock is on, but has no rules for signals", "6.12 or newer"),
             (fleet_proto::node_report::LOW_DISK, "remove files that nobody needs"),
             (
                 "guard: memory is not locked: EPERM, not spared when memory runs out: EPERM",

@@ -59,7 +59,7 @@ fn differences(reports: &[Report]) -> Vec<Problem> {
 /// Returns a problem for each runtime with several definitions.
 pub(crate) fn find(state: &State, observed: &Observed) -> Vec<Problem> {
     let reports = observed.definitions().into_iter().filter_map(|(id, digests)| {
-        // Nodes of earlier releases report no definitions.
+        // A node without digests has not reported its definitions yet.
         let node: &fleet_core::Node = state.nodes().get(&id).filter(|_| !digests.is_empty())?;
         Some(Report { node: node.name.to_string(), is_voter: node.role == Role::Voter, digests })
     });

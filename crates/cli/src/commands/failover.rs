@@ -79,15 +79,7 @@ pub async fn run(global: &Global, command: Failover) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let heal = command.heal.map(|setting| setting == Healing::On);
-    anyhow::ensure!(
-        heal.is_none() || policy.heal.is_some(),
-        "the leader runs a release without healing; upgrade the voters before you use --heal"
-    );
     let retry_parked = command.retry_parked.map(|setting| setting == "on");
-    anyhow::ensure!(
-        retry_parked.is_none() || policy.retry_parked.is_some(),
-        "the leader runs an earlier release; upgrade the voters before you use --retry-parked"
-    );
     let rule = match command.rule {
         None => policy.rule(),
         // The API takes a share of 0 for one that is not given. No node may be lost here, so no

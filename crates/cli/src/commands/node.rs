@@ -182,13 +182,9 @@ fn of(promised: Option<u64>, most: Option<u64>, unit: &str) -> String {
 /// Returns the runtimes of a node with all their versions, like `exec, openclaw 2026.10.1
 /// 2026.9.6`.
 fn runtimes(node: &v1::Node) -> String {
-    // An older server knows only the newest version of each.
-    let newest = node.runtimes.iter().map(|(name, version)| (name, vec![version.clone()]));
-    let mut all: BTreeMap<&String, Vec<String>> = newest.collect();
-    all.extend(node.installed_runtimes.iter().map(|it| (&it.name, it.versions.clone())));
-    let shown = all.into_iter().map(|(name, versions)| {
-        let versions = versions.into_iter().filter(|version| version != "-");
-        std::iter::once(name.clone()).chain(versions).collect::<Vec<_>>().join(" ")
+    let shown = node.installed_runtimes.iter().map(|runtime| {
+        let versions = runtime.versions.iter().filter(|version| *version != "-");
+        std::iter::once(&runtime.name).chain(versions).cloned().collect::<Vec<_>>().join(" ")
     });
     shown.collect::<Vec<_>>().join(", ")
 }
@@ -562,9 +558,7 @@ async fn may_stop(client: &Client, node: &str, wait: Option<u64>) -> Result<()> 
     let look = || async move {
         let request = PlanNodeLossRequest { name: node_name(node) };
         let check = call!(client, NodeServiceClient::plan_node_loss, request).await?.shutdown;
-        let obstacles = check
-            .context("the leader runs a release without this check; upgrade the voters")?
-            .obstacles;
+        let obstacles = check.context("the answer lacks the check of a shutdown")?.obstacles;
         Ok(if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join("; ")) })
     };
     let what = format!("node {node} must stay on");

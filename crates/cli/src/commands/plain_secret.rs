@@ -160,7 +160,7 @@ mod tests {
     }"#;
 
     fn plain_keys(config: &str) -> Vec<String> {
-        secrets::plain_keys(config, common_form(&[runtimes::default_runtime().unwrap()], &[]))
+        secrets::plain_keys(config, common_form(&[crate::mock::default_runtime()], &[]))
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
     fn a_reference_takes_the_place_of_a_value() {
         let key = "models.providers.mine.apiKey";
         let other = Runtime { name: "other".into(), ..Runtime::default() };
-        let all = [runtimes::default_runtime().unwrap(), other];
+        let all = [crate::mock::default_runtime(), other];
         let agents = all.clone().map(|it| Agent {
             spec: Some(AgentSpec { runtime: it.name, ..AgentSpec::default() }),
             ..Agent::default()

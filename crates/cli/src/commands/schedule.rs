@@ -22,7 +22,7 @@ use crate::{
     args::{Global, seconds},
     client::{call, client, request_id},
     commands::task::{
-        Prompt, explain_older,
+        Prompt,
         show::{distance, indented, moment},
         wait::{self, Outcome},
     },
@@ -302,7 +302,7 @@ async fn carry_out(global: &Global, client: &Client, command: Schedule) -> Resul
 
 /// Carries out a `schedule` command.
 pub async fn run(global: &Global, command: Schedule) -> Result<ExitCode> {
-    carry_out(global, &client(global)?, command).await.map_err(explain_older)?;
+    carry_out(global, &client(global)?, command).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -148,8 +148,7 @@ pub async fn voters(global: &Global, client: &Client) -> Result<Client> {
 
 /// Returns whether a change is bringing the value of a secret to agents.
 pub fn is_on_its_way(secret: &v1::Secret) -> bool {
-    // A leader of an earlier release says neither which values agents have nor which change runs.
-    secret.change_number > 0 || secret.agents > 0 && secret.agents_by_version.is_empty()
+    secret.change_number > 0
 }
 
 /// Returns which values the agents have, like `2` or `2 (1 agent), 1 (3 agents)`.

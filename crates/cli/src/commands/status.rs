@@ -134,7 +134,7 @@ fn entry(problem: &Problem, others: &[&Problem], cause: Option<&Problem>) -> Str
     text
 }
 
-/// Returns the line with a problem's section of the manual. An older leader names no section.
+/// Returns the line with a problem's section of the manual. Some problems have none.
 fn manual(problem: &Problem, indent: &str) -> String {
     match problem.manual.as_str() {
         "" => String::new(),

@@ -264,12 +264,6 @@ pub async fn run(global: &Global, args: Usage) -> Result<ExitCode> {
     let mut all = ListUsageResponse::default();
     loop {
         let page = call!(client, UsageServiceClient::list_usage, request).await?;
-        // An older leader ignores the period, and answers with the usage of today.
-        if is_bill && page.first_day.is_empty() {
-            let why: &str = "the node that leads runs an older version without usage by date or \
-                             model: upgrade all nodes, or use `--since 35d --by-day`";
-            return Err(Status::failed_precondition(why).into());
-        }
         all.agents.extend(page.agents);
         all.budgets.extend(page.budgets);
         all.first_day = page.first_day;

@@ -12,6 +12,7 @@ use fleet_proto::v1::{
     change_effect::Cost,
     change_service_server::{ChangeService, ChangeServiceServer},
     fleet_service_server::{FleetService, FleetServiceServer},
+    wait_service_server::{WaitService, WaitServiceServer},
     *,
 };
 use futures::Stream;
@@ -55,6 +56,7 @@ impl Cluster {
             routes.add_service(AgentServiceServer::new(self.clone()));
             routes.add_service(FleetServiceServer::new(self.clone()));
             routes.add_service(ChangeServiceServer::new(self.clone()));
+            routes.add_service(WaitServiceServer::new(self.clone()));
         })
     }
 }
@@ -267,5 +269,24 @@ impl AgentService for Cluster {
         move_agent MoveAgentRequest MoveAgentResponse
         restart_agent RestartAgentRequest RestartAgentResponse
         delete_agent DeleteAgentRequest DeleteAgentResponse
+    }
+}
+
+#[fleet_proto::service]
+impl WaitService for Cluster {
+    type WatchWaitStream = Pin<Box<dyn Stream<Item = Result<WatchWaitResponse, Status>> + Send>>;
+
+    /// Has no room, so that the caller polls, which advances the change.
+    async fn watch_wait(
+        &self,
+        _: Request<WatchWaitRequest>,
+    ) -> Result<Response<Self::WatchWaitStream>, Status> {
+        Err(Status::resource_exhausted("too many waits"))
+    }
+
+    unused! {
+        wait_for_agents WaitForAgentsRequest WaitForAgentsResponse
+        wait_for_change WaitForChangeRequest WaitForChangeResponse
+        wait_for_purge WaitForPurgeRequest WaitForPurgeResponse
     }
 }

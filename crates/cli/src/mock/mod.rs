@@ -7,6 +7,7 @@ use std::time::Duration;
 pub use cluster::Cluster;
 use fleet_client::{Client, Context, Identity};
 use fleet_control::auth::pki::{self, Authority};
+use fleet_proto::v1::{Runtime, SecretReferences};
 use fleet_types::NodeId;
 use tonic::{
     service::RoutesBuilder,
@@ -37,6 +38,20 @@ pub fn serve(add: impl FnOnce(&mut RoutesBuilder)) -> Client {
         token: String::new(),
     };
     Client::new(&context, &admin, Duration::from_secs(10)).unwrap()
+}
+
+/// Returns the default runtime, as a cluster lists it.
+pub fn default_runtime() -> Runtime {
+    Runtime {
+        name: "openclaw".into(),
+        state_directory: ".openclaw".into(),
+        secret_references: Some(SecretReferences {
+            template_json: r#"{"source":"file","provider":"fleet","id":"/{name}"}"#.into(),
+            parts: ["channels", "models"].map(Into::into).into(),
+            keys: ["apiKey", "botToken", "token"].map(Into::into).into(),
+        }),
+        ..Runtime::default()
+    }
 }
 
 /// Defines calls that a test does not need.

@@ -74,7 +74,7 @@ impl Message {
         call: impl FnOnce(SendMessageRequest) -> F,
     ) -> Result<T, Status> {
         let is_repeat = self.may_have_arrived.swap(true, Relaxed);
-        // Nodes of earlier releases would not refuse the repeat.
+        // The node would refuse the repeat, so the caller need not wait for one.
         if is_repeat && self.request.repeats() == ChatRepeats::Never {
             return Err(reply_lost(&self.request));
         }

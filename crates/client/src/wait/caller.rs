@@ -1,4 +1,4 @@
-//! Follows a wait from one leader to the next, and does the waiting for a leader that cannot.
+//! Follows a wait from one leader to the next, and does the waiting for a leader that is full.
 
 use std::{
     collections::BTreeMap,
@@ -23,7 +23,7 @@ use crate::{Client, call, is_unanswered};
 /// Pause before a caller opens a broken stream again.
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// The request that has begun a purge. An older leader shows progress only if it is repeated.
+/// The request that has begun a purge. Its repetition shows the progress.
 pub enum Purge {
     /// The purge of a fleet.
     Fleet(PurgeFleetRequest),
@@ -31,8 +31,8 @@ pub enum Purge {
     Home(PurgeHomeRequest),
 }
 
-/// A leader without `WaitService`.
-struct OlderLeader<'a> {
+/// Asks the leader again and again, while that leader has no room for another wait.
+struct Polling<'a> {
     client: &'a Client,
     purge: Option<&'a Purge>,
 }
@@ -42,7 +42,7 @@ fn or_empty<T: Default>(answer: Result<T, Status>) -> Result<T, Status> {
     answer.or_else(|it| if it.code() == Code::NotFound { Ok(T::default()) } else { Err(it) })
 }
 
-impl OlderLeader<'_> {
+impl Polling<'_> {
     async fn list(&self, parent: &str) -> Result<BTreeMap<String, Agent>, Status> {
         let mut request = ListAgentsRequest { parent: parent.into(), ..Default::default() };
         let mut all = BTreeMap::new();
@@ -63,7 +63,7 @@ impl OlderLeader<'_> {
     }
 }
 
-impl Source for OlderLeader<'_> {
+impl Source for Polling<'_> {
     const PAUSE: Duration = Duration::from_millis(200);
 
     fn now_seconds(&self) -> u64 {
@@ -99,7 +99,7 @@ impl Source for OlderLeader<'_> {
     }
 
     async fn purge(&self, _: &str) -> Result<PurgeFleetResponse, Status> {
-        match self.purge.ok_or_else(|| Status::unimplemented(""))? {
+        match self.purge.ok_or_else(|| Status::invalid_argument("call `follow_purge`"))? {
             Purge::Fleet(it) => call!(self.client, FleetServiceClient::purge_fleet, it).await,
             Purge::Home(it) => {
                 let home = call!(self.client, HomeServiceClient::purge_home, it).await?;
@@ -128,7 +128,7 @@ async fn read_to_verdict(
 }
 
 async fn run(
-    leader: OlderLeader<'_>,
+    leader: Polling<'_>,
     mut wait: Wait,
     mut progress: impl FnMut(&WatchWaitResponse),
 ) -> Result<WatchWaitResponse, Status> {
@@ -136,8 +136,6 @@ async fn run(
         let began = Instant::now();
         let request = WatchWaitRequest { wait: Some(wait.clone()) };
         let stream = match call!(leader.client, WaitServiceClient::watch_wait, request).await {
-            // An older node allows only admins to call a method that it does not know.
-            Err(it) if matches!(it.code(), Code::Unimplemented | Code::PermissionDenied) => break,
             // A script with very many commands at once gets slower waits, and no failures.
             Err(it) if it.code() == Code::ResourceExhausted => break,
             stream => stream?,
@@ -175,7 +173,7 @@ pub async fn follow(
     wait: Wait,
     progress: impl FnMut(&WatchWaitResponse),
 ) -> Result<WatchWaitResponse, Status> {
-    Box::pin(run(OlderLeader { client, purge: None }, wait, progress)).await
+    Box::pin(run(Polling { client, purge: None }, wait, progress)).await
 }
 
 /// Like [`follow`], for a purge that the caller has begun.
@@ -190,5 +188,5 @@ pub async fn follow_purge(
         Purge::Home(request) => request.name.clone(),
     };
     let wait = Wait::Purge(WaitForPurgeRequest { name, timeout: duration(timeout_seconds) });
-    Box::pin(run(OlderLeader { client, purge: Some(&purge) }, wait, progress)).await
+    Box::pin(run(Polling { client, purge: Some(&purge) }, wait, progress)).await
 }

@@ -1,7 +1,7 @@
 //! Waits for agents, changes and purges, and gives the verdict.
 //!
-//! The leader runs a [`Waiting`] on its own state, and callers [`follow`] it. A leader of release
-//! 0.4.0 lacks these calls, so the caller then runs the same code on the answers of that leader.
+//! The leader runs a [`Waiting`] on its own state, and callers [`follow`] it. If the leader has no
+//! room for another wait, the caller runs the same code on the answers of that leader.
 //!
 //! - `goal.rs` and `trial.rs` judge one agent, and `agents.rs` all agents of a wait.
 //! - `bot.rs` has the further proof that a bot owes.

@@ -61,7 +61,7 @@ impl File {
             let file: Self = document.decode()?;
             check_empty_keys(&document)?;
             totals.add(&document, &file)?;
-            super::empty_limits::check(&document, note)?;
+            super::empty_limits::check(&document)?;
             decoded.push((document, file));
         }
         let mut all = Self::default();

@@ -92,7 +92,7 @@ pub(crate) struct Digests {
     parts: BTreeMap<String, StatedParts>,
 }
 
-/// The claims on the fleets of a manifest. A cluster of an earlier release has none.
+/// The claims on the fleets of a manifest.
 #[derive(Default)]
 pub(crate) struct Claims {
     pub(crate) by_fleet: BTreeMap<String, FleetClaim>,
@@ -143,21 +143,13 @@ impl Digests {
             let request = request.clone();
             async move { ManifestServiceClient::new(link).claim_fleets(request).await }
         };
-        // An earlier release gives no role the right to an unknown method.
-        let is_older = |it: &Status| {
-            matches!(it.code(), Code::Unimplemented | Code::PermissionDenied)
-                || reason(it).as_deref() == Some("VOTER_TOO_OLD")
-        };
-        match session.client.call(ask).await {
-            Ok(answer) => Ok(Claims {
-                by_fleet: self.by_fleet.keys().cloned().zip(answer.claims).collect(),
-                revision: Some(answer.revision),
-                first_revision: answer.first_revision,
-                left_out_fleets: answer.left_out_fleets,
-            }),
-            Err(status) if compared_at.is_none() && is_older(&status) => Ok(Claims::default()),
-            Err(status) => Err(status),
-        }
+        let answer = session.client.call(ask).await?;
+        Ok(Claims {
+            by_fleet: self.by_fleet.keys().cloned().zip(answer.claims).collect(),
+            revision: Some(answer.revision),
+            first_revision: answer.first_revision,
+            left_out_fleets: answer.left_out_fleets,
+        })
     }
 }
 

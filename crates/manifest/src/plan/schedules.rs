@@ -176,9 +176,7 @@ pub(crate) async fn rehearse(
     for (id, entry) in entries {
         let Err(error) = comparison.add(id, entry).await else { continue };
         let why = match error.downcast_ref::<Status>() {
-            Some(status) if is_unanswered(status) || status.code() == Code::Unimplemented => {
-                return Err(error);
-            }
+            Some(status) if is_unanswered(status) => return Err(error),
             Some(status) => why(status),
             None => error.to_string(),
         };
@@ -257,12 +255,9 @@ pub async fn existing(session: &Session<'_>, stated: &Stated) -> Result<Vec<Stri
     Ok(there.filter(|name| entries.contains_key(last(name))).collect())
 }
 
-/// Returns the schedules of all fleets or of one. A cluster of an older version has none.
+/// Returns the schedules of all fleets or of one.
 async fn listed(session: &Session<'_>, fleet: Option<&str>) -> Result<Vec<Schedule>, Status> {
-    match schedule::list(session.client, fleet).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-        all => Ok(all?.schedules),
-    }
+    Ok(schedule::list(session.client, fleet).await?.schedules)
 }
 
 /// Adds their schedules to the fleets of an export.

@@ -105,10 +105,9 @@ fn an_answer_is_bounded_and_a_notifier_hears_of_every_agent() {
         }
         pass(8).await;
         let whole = status(bed).await;
-        assert_eq!(whole.problems.len(), 101);
+        assert_eq!(whole.problems.len(), 100);
         assert_eq!(whole.unlisted_problems["AGENT_UNREADY"], 11);
         assert_eq!(whole.problems[99].subject, "fleets/small/agents/bot");
-        assert_eq!(whole.problems[100].reason, "AGENTS_UNWELL");
         assert_eq!((titles(&target, "open").len(), target.requests().len()), (111, 2));
         let body = target.requests()[1].body().clone();
         assert!(body.contains("and 104 more") && body.contains("Problem: small/bot"), "{body}");

@@ -51,7 +51,7 @@ fn has_successor(told: &ToldProblem, present: &Present<'_>) -> bool {
         present.range(start..).next().is_some_and(|(reason, subject)| is_match(reason, subject))
     };
     match reason {
-        // A leader of release 0.3.0 told these problems for many agents at once.
+        // Stored notifiers may still list these problems, which stood for many agents at once.
         "AGENTS_UNWELL" => first_from(("AGENT_", ""), &|found, _| found.starts_with("AGENT_")),
         "TASKS_FAILING" | "TASKS_WAITING" => {
             let below: String = format!("{subject}/");

@@ -80,15 +80,6 @@ fn warn_of(unasked: &[UnaskedNode]) {
     }
 }
 
-fn explained(status: Status) -> anyhow::Error {
-    match status.code() {
-        Code::Unimplemented => {
-            anyhow::anyhow!("the node that leads runs a release without actions: upgrade it first")
-        }
-        _ => status.into(),
-    }
-}
-
 /// Prints a fleet's or an agent's actions as they happen, also across a change of the leader.
 async fn follow(global: &Global, client: &Client, mut request: WatchActionsRequest) -> Result<()> {
     let mut unasked: Vec<UnaskedNode> = Vec::new();
@@ -100,7 +91,7 @@ async fn follow(global: &Global, client: &Client, mut request: WatchActionsReque
                 sleep(PAUSE).await;
                 continue;
             }
-            opened => opened.map_err(explained)?,
+            opened => opened?,
         };
         while let Ok(next) = timeout(SILENCE_MAX, stream.message()).await {
             let response: WatchActionsResponse = match next {
@@ -146,8 +137,7 @@ pub async fn show(global: &Global, client: &Client, args: Actions) -> Result<()>
         return Box::pin(follow(global, client, request)).await;
     }
     let request: ListActionsRequest = ListActionsRequest { parent, limit, since_time };
-    let list =
-        call!(client, ActionServiceClient::list_actions, request).await.map_err(explained)?;
+    let list = call!(client, ActionServiceClient::list_actions, request).await?;
     print(global.output, "ListActionsResponse", &list, |is_wide| {
         let rows = list.actions.iter().map(|it| cells(it, is_wide).to_vec());
         columns(&["TIME", "AGENT", "NODE", "WHAT", "DIGEST", "TOOL"], rows)

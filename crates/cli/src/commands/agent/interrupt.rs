@@ -214,7 +214,6 @@ pub async fn move_agent(client: &Client, args: &Move) -> Result<()> {
     let (id, name) = parse_agent(agent)?;
     let before: Agent = read(client, &name).await?;
     let from: Placement = before.placement.clone().unwrap_or_default();
-    // A server of an earlier release would take the request for a move.
     if args.release && !from.is_chosen {
         ensure!(!from.evicting, "agent {agent} is moving; try again when it has arrived");
         eprintln!("no operator has chosen the node of agent {agent}");
@@ -251,9 +250,6 @@ pub async fn move_agent(client: &Client, args: &Move) -> Result<()> {
          `fleet-cluster agent events {agent}`",
         to.unwrap_or("the other nodes")
     );
-    if !placement.is_chosen {
-        eprintln!("note: the cluster has not stored this choice, so a rebalance may undo the move");
-    }
     eprintln!("agent {agent} is on {there}");
     Ok(())
 }

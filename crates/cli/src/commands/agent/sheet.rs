@@ -174,10 +174,6 @@ fn with_asked(in_force: String, asked: &str) -> String {
 
 /// Returns the fields that an agent does not have yet, with a line for each change.
 fn pending(agent: &Agent) -> String {
-    if agent.change_pending && agent.pending_fields.is_empty() {
-        // The leader is of an earlier release, which names no fields.
-        return "the agent still runs with its previous definition".into();
-    }
     let mut changes: BTreeMap<(u64, bool), Vec<String>> = BTreeMap::new();
     for pending in &agent.pending_fields {
         let fields = changes.entry((pending.change_number, pending.change_stopped)).or_default();

@@ -110,18 +110,16 @@ pub async fn restore(client: &Client, agent: &str, id: Option<String>, wait: Wai
     let found = call!(patient, BackupServiceClient::restore_home_from_backup, check).await?;
     let old = age(found.home_time.as_ref());
     let new = format!("its HOME of {old} ago, from backup {}", found.backup_id);
-    let download = async |is_carried| {
+    let begin = ReplaceHomeRequest {
+        name,
+        backup_id: found.backup_id,
+        request_id: request_id(),
+        ..Default::default()
+    };
+    let download = async {
         eprintln!("downloading the HOME");
-        let backup_id = found.backup_id;
-        if is_carried {
-            let request_id = request_id();
-            let begin = ReplaceHomeRequest { name, backup_id, request_id, ..Default::default() };
-            call!(patient, HomeServiceClient::replace_home, begin).await?;
-            return Ok((new, None));
-        }
-        let request = RestoreHomeFromBackupRequest { name, backup_id, validate_only: false };
-        let mut client = BackupServiceClient::new(client.channel()?);
-        Ok((new, client.restore_home_from_backup(request).await?.into_inner().replaced))
+        call!(patient, HomeServiceClient::replace_home, begin).await?;
+        Ok(new)
     };
     if !before.waits_for_home {
         check_placed(client, &before.name).await?;

@@ -67,8 +67,7 @@ fn trial_seconds(text: &str) -> Result<u32, String> {
 pub struct Followed {
     /// Name of the fleet.
     pub fleet: String,
-    /// Number of the change. A leader of an earlier release gives no numbers, so 0 stands for the
-    /// latest change.
+    /// Number of the change. 0 stands for the latest change.
     pub number: u64,
 }
 

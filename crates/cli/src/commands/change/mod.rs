@@ -126,21 +126,7 @@ async fn status(global: &Global, client: &Client, named: Named, follows: bool) -
     })
 }
 
-/// Fails if the leader is of a release that knows neither numbers of changes nor a dry run of an
-/// undo, because that leader would ignore both and act on its latest change.
-async fn require_numbers(client: &Client, named: &Named) -> Result<()> {
-    let answer = get(client, &Followed::new(&named.fleet, 0)).await?;
-    if answer.change.is_some_and(|change| change.number == 0) {
-        let why =
-            "the node that leads runs an older version without numbered changes: upgrade it first";
-        return Err(tonic::Status::failed_precondition(why).into());
-    }
-    Ok(())
-}
-
 /// Returns the number of the running change that `resume --now` is meant for.
-///
-/// A leader of an earlier release ignores `--now`, and would resume a stopped change instead.
 async fn running_number(client: &Client, named: &Named) -> Result<u64> {
     let fleet: &str = &named.fleet;
     let answer: GetChangeResponse = get(client, &Followed::new(fleet, named.number())).await?;
@@ -162,9 +148,6 @@ async fn undo(
     dry_run: bool,
     follow: Follow,
 ) -> Result<()> {
-    if dry_run {
-        require_numbers(client, &named).await?;
-    }
     let waits = !dry_run && !follow.no_wait;
     let before =
         if waits { list_agents(client, Some(&named.fleet)).await?.agents } else { Vec::new() };
@@ -197,12 +180,6 @@ async fn undo(
 }
 
 async fn carry_out(global: &Global, client: &Client, command: Change) -> Result<()> {
-    if let Change::Stop(named) | Change::Resume { named, .. } | Change::Undo { named, .. } =
-        &command
-        && named.number.is_some()
-    {
-        require_numbers(client, named).await?;
-    }
     match command {
         Change::Status { named, follow } => status(global, client, named, follow).await,
         Change::History { fleet } => {

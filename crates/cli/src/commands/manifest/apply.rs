@@ -25,7 +25,6 @@ use crate::{
     commands::{
         agent::ready::first_trial,
         change::follow::{Follow, Trial},
-        task::explain_older,
     },
     output::{columns, print_json},
 };
@@ -102,7 +101,7 @@ pub async fn apply(global: &Global, args: Apply) -> Result<ExitCode> {
         error = waits.interrupted() => return Err(error),
         done = carry_out(&session, fleets, options, &rollout, &waits) => done,
     };
-    let applied = applied.map_err(explain_older)?;
+    let applied = applied?;
     let failure = applied.failure();
     if args.results {
         show_results(global, &applied)?;

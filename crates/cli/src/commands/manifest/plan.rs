@@ -20,7 +20,6 @@ use super::{Manifest, session};
 use crate::{
     args::Global,
     client::client,
-    commands::task::explain_older,
     exit,
     output::{columns, print_json},
 };
@@ -38,7 +37,7 @@ pub struct Planning {
 
 async fn make(session: &Session<'_>, manifest: &Manifest) -> Result<Plan> {
     let (fleets, options) = manifest.read()?;
-    plan::plan(session, &fleets, options).await.map_err(explain_older)
+    plan::plan(session, &fleets, options).await
 }
 
 pub(super) fn as_json(line: &Line) -> Value {

@@ -222,7 +222,7 @@ pub async fn warn_of_interruption(client: &Client, agent: &fleet_types::AgentId)
         states: vec![State::Running.into()],
         ..Default::default()
     };
-    // The command itself reports every error, and an earlier release has no tasks.
+    // The command itself reports every error.
     let listed = tokio::time::timeout(WARNING_MAX, list(client, request, 1)).await;
     if let Some(task) = listed.ok().and_then(Result::ok).and_then(|mut it| it.tasks.pop()) {
         eprintln!("note: this interrupts task {} of agent {agent}", shortened(&task.name));
@@ -274,16 +274,6 @@ async fn get(global: &Global, client: &Client, name: &str) -> Result<()> {
     print(global.output, "GetTaskResponse", &answer, |_| show::sheet(&task))
 }
 
-/// Explains the error of a cluster that is too old for a call about tasks or schedules.
-pub fn explain_older(error: anyhow::Error) -> anyhow::Error {
-    if error.downcast_ref::<Status>().is_none_or(|it| it.code() != Code::Unimplemented) {
-        return error;
-    }
-    let text = "a node runs an older version without this feature: upgrade all nodes first; \
-                `fleet-cluster node list -o wide` shows their versions [Unimplemented]";
-    Refused { text: text.into(), exit: REFUSED }.into()
-}
-
 async fn carry_out(global: &Global, client: &Client, command: Task) -> Result<()> {
     match command {
         Task::Submit(args) => submit::run(global, client, *args).await,
@@ -311,7 +301,7 @@ async fn carry_out(global: &Global, client: &Client, command: Task) -> Result<()
 
 /// Carries out a `task` command.
 pub async fn run(global: &Global, command: Task) -> Result<ExitCode> {
-    carry_out(global, &client(global)?, command).await.map_err(explain_older)?;
+    carry_out(global, &client(global)?, command).await?;
     Ok(ExitCode::SUCCESS)
 }
 

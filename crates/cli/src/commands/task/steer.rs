@@ -102,15 +102,6 @@ impl Selection {
     }
 }
 
-fn explain_older(status: Status) -> anyhow::Error {
-    if status.code() != Code::Unimplemented {
-        return status.into();
-    }
-    let text: &str = "a node runs an older version, which takes only the name of a task or a \
-                      batch: upgrade all nodes first [Unimplemented]";
-    Refused { text: text.into(), exit: REFUSED }.into()
-}
-
 fn counted(count: u32) -> String {
     format!("{count} {}", if count == 1 { "task" } else { "tasks" })
 }
@@ -174,7 +165,7 @@ pub(super) async fn cancel(global: &Global, client: &Client, args: Cancel) -> Re
     };
     let patient: Client = client.with_attempt(CALL_MAX);
     let answer: CancelTasksResponse =
-        call!(patient, TaskServiceClient::cancel_tasks, request).await.map_err(explain_older)?;
+        call!(patient, TaskServiceClient::cancel_tasks, request).await?;
     let report: TaskReport = answer.report.clone().unwrap_or_default();
     let began: Instant = Instant::now();
     for name in report.stopping_tasks.iter().filter(|_| !wait.no_wait) {
@@ -193,8 +184,7 @@ pub(super) async fn cancel(global: &Global, client: &Client, args: Cancel) -> Re
 /// here must not fail the command.
 async fn has_held(client: &Client, tasks: ListTasksRequest) -> bool {
     let found = list(client, ListTasksRequest { needs_approval: true, ..tasks }, 1).await;
-    // An older leader ignores the filter.
-    found.is_ok_and(|it| it.tasks.iter().any(|task| task.reason() == Reason::NeedsApproval))
+    found.is_ok_and(|it| !it.tasks.is_empty())
 }
 
 /// Carries out `task retry`.
@@ -235,7 +225,7 @@ pub(super) async fn retry(global: &Global, client: &Client, args: Retry) -> Resu
         };
         let patient: Client = client.with_attempt(CALL_MAX);
         let answer: RetryTasksResponse =
-            call!(patient, TaskServiceClient::retry_tasks, request).await.map_err(explain_older)?;
+            call!(patient, TaskServiceClient::retry_tasks, request).await?;
         let report: TaskReport = answer.report.clone().unwrap_or_default();
         let text: String =
             summary(&report, if selection.dry_run { "would retry" } else { "retrying" });

@@ -6,33 +6,21 @@ use fleet_proto::v1::{
     AcceptHomeRequest, Agent, agent::DesiredState, home_service_client::HomeServiceClient,
 };
 
-use super::newest;
 use crate::{
     args::Wait,
     client::{call, request_id},
     commands::agent::ready::{self, wait_ready},
     lookup::{display_agent, get_agent, list_agents, node_name, parse_agent},
-    output::passed,
 };
 
-/// Says with which HOME a waiting agent starts, and what it loses. `told` has the server's words,
-/// which a server of release 0.2.0 lacks.
+/// Says with which HOME a waiting agent starts, and what it loses. `told` has the server's words.
 fn consequence(agent: &str, now: &Agent, told: &str) -> String {
     let former = now.former_placement.as_ref().map(|former| former.node_display_name.as_str());
     let lost = former.filter(|name| !name.is_empty()).unwrap_or("the lost node");
-    let start = match newest(&now.home_copies) {
-        _ if !told.is_empty() => format!("agent {agent} {told}"),
-        Some(copy) => format!(
-            "agent {agent} starts with the copy of its HOME on {}, and loses what it changed in the \
-             {} since",
-            copy.node_display_name,
-            passed(copy.age_ms / 1_000)
-        ),
-        None => format!("agent {agent} starts with an empty HOME, because no node has a copy"),
-    };
+
     format!(
-        "{start}. If {lost} comes back with the lost changes, `fleet-cluster agent home list \
-         {agent}` shows them"
+        "agent {agent} {told}. If {lost} comes back with the lost changes, `fleet-cluster agent \
+         home list {agent}` shows them"
     )
 }
 
@@ -97,26 +85,4 @@ pub async fn run_for_all(
         follow(client, agent, wait).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use fleet_proto::v1::{FormerPlacement, HomeCopy};
-
-    use super::*;
-
-    #[test]
-    fn the_lost_time_is_shown() {
-        let former = FormerPlacement { node_display_name: "n1".into(), ..Default::default() };
-        let mut now = Agent { former_placement: Some(former), ..Agent::default() };
-        assert!(consequence("f/a", &now, "").contains("with an empty HOME"));
-        let copy =
-            HomeCopy { node_display_name: "n3".into(), age_ms: 300_000, ..HomeCopy::default() };
-        now.home_copies = vec![copy];
-        let said = consequence("f/a", &now, "");
-        for expected in ["HOME on n3", "in the 5m since", "If n1 comes back", "agent home list f/a"]
-        {
-            assert!(said.contains(expected), "{expected}: {said}");
-        }
-    }
 }

@@ -117,7 +117,7 @@ mod tests {
     fn packed(path: &Path) -> BTreeMap<String, String> {
         let mut archive = Vec::new();
         let mut directory = Directory::open(path).unwrap();
-        directory.keep_name(path, &[crate::commands::runtimes::default_runtime().unwrap()]);
+        directory.keep_name(path, &[crate::mock::default_runtime()]);
         directory.pack(&mut archive).unwrap();
         let mut archive = tar::Archive::new(archive.as_slice());
         let entries = archive.entries().unwrap().map(|entry| {

@@ -8,11 +8,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_client::Client;
-use fleet_proto::v1::{
-    ImportHomeRequest, ImportHomeResponse, UploadHomeRequest,
-    home_service_client::HomeServiceClient,
-};
-use futures::{StreamExt, future::pending, stream};
+use fleet_proto::v1::{UploadHomeRequest, home_service_client::HomeServiceClient};
+use futures::{future::pending, stream};
 use tar::Header;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -95,6 +92,8 @@ impl Source {
 struct Upload {
     /// Resource name of the agent, which only the first message has.
     name: String,
+    /// True if a stopped agent is to start with its new HOME.
+    start: bool,
     parts: mpsc::Receiver<Part>,
     /// Signals that the archive cannot be read to its end.
     failed: oneshot::Sender<io::Error>,
@@ -105,11 +104,11 @@ impl Upload {
     ///
     /// A failure gives the messages no end, so that the cluster does not take a part of the archive
     /// for the whole.
-    async fn next(mut self) -> Option<(ImportHomeRequest, Self)> {
+    async fn next(mut self) -> Option<(UploadHomeRequest, Self)> {
         match self.parts.recv().await? {
             Ok(data) => {
                 let name = std::mem::take(&mut self.name);
-                Some((ImportHomeRequest { name, data }, self))
+                Some((UploadHomeRequest { name, data, start: self.start }, self))
             }
             Err(error) => {
                 // This fails if the call has ended, which then has an error of its own.
@@ -120,18 +119,16 @@ impl Upload {
     }
 }
 
-/// Sends the archive that `pack` writes to an agent.
-///
-/// Begins a replacement if it `is_carried`, and otherwise replaces the HOME of the stopped agent.
+/// Sends the archive that `pack` writes to an agent, which begins the replacement of its HOME.
+/// Returns the number of files and directories.
 pub async fn upload(
     client: &Client,
     UploadHomeRequest { name, start, .. }: UploadHomeRequest,
-    is_carried: bool,
     pack: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
-) -> Result<ImportHomeResponse> {
+) -> Result<u64> {
     let (channel, parts) = mpsc::channel(PARTS_WAITING);
     let (failed, failure) = oneshot::channel();
-    let requests = stream::unfold(Upload { name, parts, failed }, Upload::next);
+    let requests = stream::unfold(Upload { name, start, parts, failed }, Upload::next);
     spawn_blocking(move || {
         if let Err(error) = pack(&mut Parts::new(channel.clone())) {
             // This fails if the call has ended, which then has an error of its own.
@@ -139,17 +136,9 @@ pub async fn upload(
         }
     });
     let mut service = HomeServiceClient::new(client.channel()?);
-    let send = async {
-        if !is_carried {
-            return Ok(service.import_home(requests).await?.into_inner());
-        }
-        let parts =
-            requests.map(move |it| UploadHomeRequest { name: it.name, data: it.data, start });
-        let entries = service.upload_home(parts).await?.into_inner().entries;
-        Ok(ImportHomeResponse { entries, replaced: None })
-    };
+
     tokio::select! {
-        answer = send => answer,
+        answer = service.upload_home(requests) => Ok(answer?.into_inner().entries),
         Ok(error) = failure => Err(error.into()),
     }
 }
@@ -163,10 +152,9 @@ pub async fn run(client: &Client, agent: &str, from: &Path, wait: Wait) -> Resul
     }
     check_placed(client, &name).await?;
     let target = UploadHomeRequest { name: name.clone(), ..Default::default() };
-    let import = async |is_carried| {
-        let imported = upload(client, target, is_carried, |to| source.pack(to)).await?;
-        let new = format!("a new HOME with {} files and directories", imported.entries);
-        Ok((new, imported.replaced))
+    let import = async {
+        let entries = upload(client, target, |to| source.pack(to)).await?;
+        Ok(format!("a new HOME with {entries} files and directories"))
     };
     replace(client, &name, wait, import).await
 }

@@ -6,8 +6,6 @@ mod directory;
 mod dismiss;
 mod export;
 mod files;
-#[cfg(test)]
-mod flow_tests;
 pub(super) mod import;
 pub mod replace;
 mod restore;

@@ -2,9 +2,7 @@
 
 use anyhow::Result;
 use fleet_client::Client;
-use fleet_proto::v1::{
-    ReplaceHomeRequest, RestoreHomeRequest, home_service_client::HomeServiceClient,
-};
+use fleet_proto::v1::{ReplaceHomeRequest, home_service_client::HomeServiceClient};
 
 use super::{
     replace::{check_placed, replace},
@@ -35,20 +33,16 @@ pub async fn run(
         None => format!("generation {}", state.generation),
     };
     let new = format!("its HOME of {when}, {}/{}", state.node_display_name, state.state);
-    let restore = async |is_carried| {
-        let name = name.clone();
-        let node = state.node.clone();
-        let state = state.state.clone();
-        if is_carried {
-            let request_id = request_id();
-            let begin = ReplaceHomeRequest { name, node, state, request_id, ..Default::default() };
-            call!(client.with_attempt(CALL_MAX), HomeServiceClient::replace_home, begin).await?;
-            return Ok((new, None));
-        }
-        // The files may take long to arrive from another node.
-        let request = RestoreHomeRequest { name, node, state };
-        let answer = HomeServiceClient::new(client.channel()?).restore_home(request).await?;
-        Ok((new, answer.into_inner().replaced))
+    let begin = ReplaceHomeRequest {
+        name: name.clone(),
+        node: state.node.clone(),
+        state: state.state.clone(),
+        request_id: request_id(),
+        ..Default::default()
+    };
+    let restore = async {
+        call!(client.with_attempt(CALL_MAX), HomeServiceClient::replace_home, begin).await?;
+        Ok(new)
     };
     replace(client, &name, wait, restore).await
 }

@@ -28,11 +28,10 @@ use tonic::{Code, Status};
 
 use self::{config::Moves, source::Source};
 use super::{
-    change::{Change, ask},
     definition::Definition,
     home::{
         import::upload,
-        replace::{await_copy, await_installed, is_carried},
+        replace::{await_copy, await_installed},
     },
     ready::{self, wait_ready},
 };
@@ -85,12 +84,7 @@ pub struct Import {
 
 async fn rules(client: &Client, runtime: &str) -> Result<Rules, Status> {
     let request = GetImportRulesRequest { runtime: runtime.into() };
-    match call!(client, HomeServiceClient::get_import_rules, request).await {
-        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "the node that leads runs an older version without imports: upgrade it first",
-        )),
-        answer => answer,
-    }
+    call!(client, HomeServiceClient::get_import_rules, request).await
 }
 
 /// Refuses an agent that exists, because the import would replace its configuration and its HOME.
@@ -139,18 +133,16 @@ async fn create(
     Ok(())
 }
 
-/// Sends a new, stopped agent its files. Returns their number, and the answer of [`is_carried`].
+/// Sends a new, stopped agent its files. Returns their number.
 async fn fill(
     client: &Client,
     target: UploadHomeRequest,
     source: Source,
     moves: Moves,
     wait: Wait,
-) -> Result<(u64, bool)> {
+) -> Result<u64> {
     ready::follow(client, ready::request(&target.name, Goal::Placed, wait)?, "has no node").await?;
-    let is_carried = is_carried(client, &target.name).await?;
-    let sent = upload(client, target, is_carried, move |to| source.pack(to, &moves)).await?;
-    Ok((sent.entries, is_carried))
+    upload(client, target, move |to| source.pack(to, &moves)).await
 }
 
 /// Carries out `agent import`.
@@ -193,22 +185,18 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     }
     let again = format!("`fleet-cluster agent delete {agent}`, then import again");
     let target = UploadHomeRequest { name: name.clone(), data: Vec::new(), start: !args.stopped };
-    let (entries, is_carried) = match fill(client, target, source, moves, wait).await {
+    let entries = match fill(client, target, source, moves, wait).await {
         Ok(filled) => filled,
         Err(error) => bail!("{}\nagent {agent} lacks its files: {again}", describe(&error)),
     };
-    if is_carried {
-        Box::pin(await_installed(client, &name, wait)).await?;
-    } else if !args.stopped {
-        ask(client, &name, Change::Start).await.context("starting the agent")?;
-    }
+    Box::pin(await_installed(client, &name, wait)).await?;
     eprintln!("agent {agent} is created, with {entries} files and directories");
     let mut result =
         format!("agent {agent} is stopped; `fleet-cluster agent start {agent}` starts it");
     if !args.stopped {
         result = format!("agent {agent} will start");
     }
-    Box::pin(await_copy(client, &name, wait, is_carried)).await?;
+    Box::pin(await_copy(client, &name, wait)).await?;
     if !args.stopped && !wait.no_wait {
         let node = wait_ready(client, &name, wait).await?.placement.unwrap_or_default();
         result = format!("agent {agent} runs on {}", node.node_display_name);
