@@ -159,8 +159,6 @@ fill:
 empty:
   - [SetMovePolicy, {move_policy: {rule: RULE_AUTOMATIC, lost_percent_max: 50}}]
   - [SetPlacementPolicy, {placement_policy: $GetClusterStatus.status.placement_policy}]
-  - [SetCompatibility, {compatibility: {chats_run_once: false}}]
-  - [SeparateFleets, {}]
   - [StartRebalance, {}]
   - [StartAgent, *b]
   - [RestartAgent, *a]

@@ -84,15 +84,6 @@ fn only_the_owner_opens_a_listener_to_other_fleets() {
     cluster.ok(&["agent", "update", "f/owner", "--remove-open-port", "1"]);
     await_reach(&cluster, "g/stranger", "");
 
-    // The cluster now behaves like an upgraded cluster.
-    cluster.ok(&["access", "separate-fleets", "--off"]);
-    await_reach(&cluster, "g/stranger", "first second chosen");
-    let has_tcp_rules = !cluster.cli(&["status"]).out.contains("TCP ports");
-    let expected = if has_tcp_rules { "EACCES EACCES bound bound" } else { "bound bound" };
-    assert!(run(&cluster, "g/stranger", &["bind", &unused]).ends_with(expected));
-    assert!(cluster.cli(&["status"]).out.contains("FLEETS_NOT_SEPARATED"));
-    cluster.ok(&["access", "separate-fleets"]);
-    await_reach(&cluster, "g/stranger", "");
     assert!(!cluster.cli(&["status"]).out.contains("separate"));
     assert_eq!(cluster.agent("f/owner")["pid"], pid);
 }

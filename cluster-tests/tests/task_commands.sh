@@ -30,11 +30,9 @@ exits 0 'not whole here' task get "$long"
 binary=$(task submit f/sh-1 --title 'Odd bytes' --priority -3 'printf "\351\0\033[2J"')
 task wait "$binary" | cmp - <(printf '\351\0\033[2J')
 exits 0 '"resultInexact": true' task wait "$binary" -o json
-fleet-cluster compatibility set --results-as-text true
-task wait "$binary" | cmp - <(printf '\357\277\275%s\n' '\u0000\u001b[2J')
+task wait "$binary" --print text | cmp - <(printf '\357\277\275%s\n' '\u0000\u001b[2J')
 task wait "$binary" --print bytes | cmp - <(printf '\351\0\033[2J')
-exits 0 '"resultCut": false' task get "$binary" -o json
-fleet-cluster compatibility set --results-as-text false
+exits 0 '"resultCut": true' task get "$binary" -o json
 exits 0 '\u001b[2J' script -qec "fleet-cluster task wait $binary" /dev/null
 exits 1 'No space' sh -c "fleet-cluster task wait $binary >/dev/full"
 exits 0 'priority     -3' task get "$binary"

@@ -6,17 +6,16 @@ use fleet_control::{
 };
 use fleet_core::{
     Cause, EventKind, MovePolicy, MoveRule, Operation, Outcome, SetMovePolicy, SetPlacementPolicy,
-    State, commands::SeparateFleets, headroom, is_failover_allowed, scheduler::rebalance,
+    State, headroom, is_failover_allowed, scheduler::rebalance,
 };
 use fleet_proto::{
-    convert::{api as convert, compatibility, placement},
+    convert::{api as convert, placement},
     error::{invalid_field, status},
     v1::{
         self, AgentMove, ClusterStatus, GetClusterStatusRequest, GetClusterStatusResponse,
-        PlanRebalanceRequest, PlanRebalanceResponse, SeparateFleetsRequest, SeparateFleetsResponse,
-        SetMovePolicyRequest, SetMovePolicyResponse, SetPlacementPolicyRequest,
-        SetPlacementPolicyResponse, StartRebalanceRequest, StartRebalanceResponse,
-        cluster_service_server::ClusterService, move_policy::Rule,
+        PlanRebalanceRequest, PlanRebalanceResponse, SetMovePolicyRequest, SetMovePolicyResponse,
+        SetPlacementPolicyRequest, SetPlacementPolicyResponse, StartRebalanceRequest,
+        StartRebalanceResponse, cluster_service_server::ClusterService, move_policy::Rule,
     },
 };
 use fleet_runtime::clock;
@@ -231,7 +230,6 @@ impl Api {
             task_counts: task::overview::counts(state, caller),
             newest_tasks: task::overview::newest(state, caller),
             next_schedules: task::overview::next_schedules(state, caller),
-            compatibility: Some(compatibility::show(state.compatibility())),
             waiting_moves,
             waiting_move_count,
         }
@@ -278,27 +276,6 @@ impl ClusterService for Api {
             status.headroom.clear();
         }
         Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
-    }
-
-    async fn separate_fleets(
-        &self,
-        request: Request<SeparateFleetsRequest>,
-    ) -> Result<Response<SeparateFleetsResponse>, Status> {
-        let request: SeparateFleetsRequest = request.into_inner();
-        let separate: SeparateFleets = SeparateFleets { is_on: !request.off };
-        self.change(&request.request_id, &request, Operation::SeparateFleets(separate)).await?;
-        Ok(Response::new(SeparateFleetsResponse {}))
-    }
-
-    async fn set_compatibility(
-        &self,
-        request: Request<v1::SetCompatibilityRequest>,
-    ) -> Result<Response<v1::SetCompatibilityResponse>, Status> {
-        let request = request.into_inner();
-        let set = compatibility::parse(request.compatibility.unwrap_or_default());
-        self.change(&request.request_id, &request, Operation::SetCompatibility(set)).await?;
-        let now = compatibility::show(self.raft.read(State::compatibility));
-        Ok(Response::new(v1::SetCompatibilityResponse { compatibility: Some(now) }))
     }
 
     async fn set_move_policy(

@@ -285,7 +285,6 @@ impl GrantService for Api {
         let caller = Caller::of(&request)?;
         let grant = if let Caller::Grant(grant) = &caller { Some(show(grant)) } else { None };
         Ok(Response::new(GetCallerResponse {
-            retries_run_again: self.raft.read(|state| state.compatibility().retries_run_again),
             caller: caller.name(),
             role: show_role(caller.role()),
             leader_rules: fleet_core::RULES,

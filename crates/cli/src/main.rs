@@ -144,7 +144,6 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Change(_)
             | Command::Failover(_)
             | Command::Placement(_)
-            | Command::Compatibility(_)
             | Command::Rebalance(_)
             | Command::Events(_)
             | Command::Plan(_)
@@ -193,7 +192,6 @@ async fn carry_out(args: Args) -> anyhow::Result<ExitCode> {
         Command::Change(command) => commands::change::run(&args.global, command).await,
         Command::Failover(command) => commands::failover::run(&args.global, command).await,
         Command::Placement(command) => commands::placement::run(&args.global, command).await,
-        Command::Compatibility(it) => commands::compatibility::run(&args.global, it).await,
         Command::Rebalance(command) => commands::rebalance::run(&args.global, command).await,
         Command::Events(command) => commands::events::run(&args.global, command).await,
         Command::Plan(manifest) => commands::manifest::plan::plan(&args.global, manifest).await,

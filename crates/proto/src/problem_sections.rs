@@ -25,7 +25,6 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("guides/backup.md#what-can-go-wrong", &["BACKUP_FAILING", "BACKUP_STALE"]),
     ("guides/manifests.md#what-can-go-wrong", &["CHANGE_STOPPED", "CHANGE_STALLED"]),
     ("guides/secrets.md#give-an-agent-a-secret", &["SECRET_MISSING"]),
-    ("guides/secrets.md#upgraded-clusters", &["FLEETS_NOT_SEPARATED"]),
     ("guides/hosting.md#set-a-domain", &["DOMAIN_DOWN", "RENEWAL_FAILING"]),
     ("guides/access.md#give-somebody-a-grant", &["GRANT_EXPIRES"]),
     ("guides/monitoring.md#notifications", &["NOTIFIER_FAILING"]),

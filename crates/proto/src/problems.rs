@@ -120,7 +120,6 @@ pub const KINDS: &[ProblemKind] = &[
     kind("AGENT_OUTGROWN", Warning, "{} uses far more memory than it requests", "agent get {}"),
     kind("SWAP_TIGHT", Hint, "the swap of {} is more than half full", "node get {}"),
     kind("SWAP_UNUSED", Hint, "idle agents on {} save no memory", "node get {}"),
-    kind("FLEETS_NOT_SEPARATED", Hint, "fleets reach each other", "access separate-fleets"),
     kind("GUESTS_WAITING", Hint, "guests of {} wait for a person", "conversation list {}"),
     kind("OWNER_UNREACHABLE", Hint, "nobody hears when {} calls a person", "notify list"),
     kind("MODEL_ENDS", Hint, "the provider shuts a model of {} down", "agent list {}"),

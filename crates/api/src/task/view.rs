@@ -77,16 +77,6 @@ pub(super) fn find<'a>(
     })
 }
 
-/// Marks a result whose text in the log differs from the reply's bytes in the HOME.
-fn mark_replaced_bytes(task: &mut v1::Task) {
-    task.result_inexact = task.result.contains(char::REPLACEMENT_CHARACTER);
-    // A replacement never shortens a text, and a cut leaves no room for a character of 4 bytes.
-    let is_whole: bool = task.result.len() as u64 >= task.result_size_bytes
-        && task.result.len() + 4 <= fleet_types::limits::TASK_TEXT_BYTES_MAX;
-    // Clients of release 0.4.0 fetch the exact bytes only of a cut result.
-    task.result_cut = !(task.result_as_text && task.result_inexact && is_whole);
-}
-
 impl Api {
     /// Returns the thing that a waiting task waits for, in words.
     fn waits_for(&self, state: &State, task: &Task, budgets: &mut Budgets) -> String {
@@ -173,9 +163,9 @@ impl Api {
                 shown.title = super::title::of_prompt(&shown.text);
             }
         }
-        shown.result_as_text = state.compatibility().results_as_text;
         if task.state == TaskState::Succeeded && task.is_cut && task.result.is_some() {
-            mark_replaced_bytes(&mut shown);
+            // The text in the log may differ from the bytes of the reply in the HOME.
+            shown.result_inexact = shown.result.contains(char::REPLACEMENT_CHARACTER);
         }
         shown
     }

@@ -19,7 +19,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Monitoring", "top web events usage audit notify"),
             ("Nodes and placement", "node placement rebalance failover port"),
             ("Access", "access domain context mcp"),
-            ("Setup of machines", "setup init token join doctor set-address run compatibility"),
+            ("Setup of machines", "setup init token join doctor set-address run"),
             ("Backup and recovery", "backup recover restore"),
             ("This program", "version completion"),
         ],
@@ -123,17 +123,6 @@ fn option_groups(path: &str) -> &'static [Group] {
         ],
         "agent edit-bot" => &[("Channel", "channel credential invite uninvite"), WAITING],
         "apply" => &[("Pipelines", "plan key results reset retry prune-each-fleet")],
-        "compatibility set" => &[
-            (
-                "As in release 0.3.0",
-                "chats-run-once results-as-text swap-beside-limit cautious-updates",
-            ),
-            (
-                "As in release 0.4.0",
-                "updates-clear-fields webhooks-pass-errors retries-run-again \
-                 refusals-skip-fallbacks trials-ignore-chats",
-            ),
-        ],
         "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]

@@ -18,7 +18,6 @@ use crate::{
         audit::Audit,
         backup::Backup,
         change::Change,
-        compatibility::Compatibility,
         conversation::Conversation,
         domain::Domain,
         events::Events,
@@ -234,9 +233,6 @@ pub enum Command {
     /// Show or set how agents are placed, and show the room that is left
     #[command(subcommand)]
     Placement(Placement),
-    /// Show or set the behaviours of release 0.3.0 that the cluster keeps
-    #[command(subcommand)]
-    Compatibility(Compatibility),
     /// Move agents to nodes with more room
     ///
     /// The leader does this by itself, a few agents at a time, unless `placement set --rebalance

@@ -13,7 +13,7 @@ use clap::{Parser, Subcommand, ValueEnum, builder::NonEmptyStringValueParser};
 use fleet_client::{Client, Context, lookup::context_for_grant};
 use fleet_proto::v1::{
     self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
-    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest, SeparateFleetsRequest,
+    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
     cluster_service_client::ClusterServiceClient, grant_service_client::GrantServiceClient,
 };
 use fleet_runtime::clock;
@@ -61,15 +61,6 @@ enum Command {
     /// `audit --by certificate` shows whether certificates are still in use. Run this command with
     /// a grant, or with --own-keys.
     EndCertificates,
-    /// Keep the listeners of each fleet from the agents of other fleets, as new clusters do
-    ///
-    /// Agents can then bind only their own ports, too. No agent restarts, and open connections
-    /// stay. `agent update --open-port` opens a port to other fleets.
-    SeparateFleets {
-        /// End the separation
-        #[arg(long)]
-        off: bool,
-    },
     /// Show your own name and rights
     Whoami,
     /// Print the certificate of the cluster's CA, with which other programs recognise the nodes
@@ -302,17 +293,6 @@ async fn whoami(global: &Global, client: &Client) -> Result<()> {
     print(global.output, "GetCallerResponse", &answer, |_| output::sheet(&facts))
 }
 
-async fn separate_fleets(client: &Client, off: bool) -> Result<()> {
-    let request: SeparateFleetsRequest = SeparateFleetsRequest { off, request_id: request_id() };
-    call!(client, ClusterServiceClient::separate_fleets, request).await?;
-    if off {
-        eprintln!("agents may reach the listeners of other fleets again");
-    } else {
-        eprintln!("the nodes separate fleets within seconds; `status` names nodes that cannot");
-    }
-    Ok(())
-}
-
 /// Carries out an `access` command.
 pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
     let context = chosen_context(global, args.own_keys)?;
@@ -343,7 +323,6 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
             );
             answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
-        Command::SeparateFleets { off } => separate_fleets(&client, off).await?,
         Command::Authority => print!("{}", context.ca_pem),
         Command::Whoami => whoami(global, &client).await?,
     }

@@ -108,7 +108,7 @@ pub struct Definition {
     /// When an agent gets the message of a chat again: never, after-loss or default
     ///
     /// A repeat after a lost reply may run the turn a second time, with its tools. By default, only
-    /// chats over HTTP are repeated, unless `compatibility show` says that chats run once.
+    /// chats over HTTP are repeated.
     #[arg(long, value_name = "WHEN", value_parser = v1::ChatRepeats::from_word)]
     chat_repeats: Option<v1::ChatRepeats>,
     /// Network of an agent that states none: all, internet or local [default: --max-network]

@@ -10,7 +10,6 @@ pub mod backup;
 pub mod bounds;
 pub mod budgets;
 pub mod change;
-pub mod compatibility;
 pub mod conversation;
 pub mod domain;
 pub mod events;

@@ -43,14 +43,13 @@ const MOVES_SHOWN: usize = 3;
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 9] = [
+const HINTS: [&str; 8] = [
     "GUESTS_WAITING",
     "OWNER_UNREACHABLE",
     "MODEL_ENDS",
     "NODES_UNEVEN",
     "NODE_DEGRADED",
     "SWAP_UNUSED",
-    "FLEETS_NOT_SEPARATED",
     "BACKUP_REPAIRED",
     "GUESTS_NOT_SEPARATED",
 ];

@@ -125,8 +125,6 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.v1.ClusterService/ListVoters", Operators, CalledNode),
     row("/fleet.v1.ClusterService/SetMovePolicy", Operators, Leader),
     row("/fleet.v1.ClusterService/SetPlacementPolicy", Operators, Leader),
-    row("/fleet.v1.ClusterService/SeparateFleets", Operators, Leader),
-    row("/fleet.v1.ClusterService/SetCompatibility", Operators, Leader),
     row("/fleet.v1.ClusterService/PlanRebalance", Operators, Leader),
     row("/fleet.v1.ClusterService/StartRebalance", Operators, Leader),
     row("/fleet.v1.DomainService/SetDomain", Operators, Leader),

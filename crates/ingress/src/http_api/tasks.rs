@@ -126,7 +126,7 @@ async fn to_json(client: &Client, mut task: Task) -> Value {
     {
         task.result = String::from_utf8_lossy(&whole).into_owned();
         task.result_inexact = task.result.as_bytes() != whole;
-        task.result_cut = task.result_inexact && !task.result_as_text;
+        task.result_cut = task.result_inexact;
     }
     let is_shown: bool = (has_result && !task.result_cut) || !task.result.is_empty();
     let mut object: Value = summary(&task);

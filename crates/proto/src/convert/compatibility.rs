@@ -2,37 +2,7 @@
 
 use fleet_core::{commands::SetCompatibility, model::Compatibility};
 
-use crate::{storage, v1};
-
-/// Returns the settings as an API message.
-pub fn show(settings: Compatibility) -> v1::Compatibility {
-    v1::Compatibility {
-        chats_run_once: Some(settings.chats_run_once),
-        results_as_text: Some(settings.results_as_text),
-        swap_beside_limit: Some(settings.swap_beside_limit),
-        cautious_updates: Some(settings.cautious_updates),
-        updates_clear_fields: Some(settings.updates_clear_fields),
-        webhooks_pass_errors: Some(settings.webhooks_pass_errors),
-        retries_run_again: Some(settings.retries_run_again),
-        refusals_skip_fallbacks: Some(settings.refusals_skip_fallbacks),
-        trials_ignore_chats: Some(settings.trials_ignore_chats),
-    }
-}
-
-/// Returns the command that changes the stated settings.
-pub fn parse(stated: v1::Compatibility) -> SetCompatibility {
-    SetCompatibility {
-        chats_run_once: stated.chats_run_once,
-        results_as_text: stated.results_as_text,
-        swap_beside_limit: stated.swap_beside_limit,
-        cautious_updates: stated.cautious_updates,
-        updates_clear_fields: stated.updates_clear_fields,
-        webhooks_pass_errors: stated.webhooks_pass_errors,
-        retries_run_again: stated.retries_run_again,
-        refusals_skip_fallbacks: stated.refusals_skip_fallbacks,
-        trials_ignore_chats: stated.trials_ignore_chats,
-    }
-}
+use crate::storage;
 
 /// Returns none for the defaults, so that the records of earlier releases keep their bytes.
 pub(super) fn put(settings: Compatibility) -> Option<storage::Compatibility> {

@@ -106,7 +106,6 @@ pub fn task(state: &State, task: &Task) -> v1::Task {
         usage: task.usage.as_deref().copied().map(Into::into),
         result_cut: task.is_cut,
         result_inexact: false,
-        result_as_text: false,
         result_size_bytes: task.result.as_ref().map_or(0, |it| it.result_bytes),
         result_file_count: task.count_result_files(),
         input_file_count: task.terms.inputs.as_ref().map_or(0, |it| it.files),

@@ -328,23 +328,3 @@ fn the_real_libraries_work_with_their_defaults() {
         assert_eq!(bed.received("bank/clerk").iter().filter(|it| it.text == "mail").count(), 1);
     });
 }
-
-#[test]
-fn the_cluster_chooses_whether_the_retry_of_a_failed_chat_runs() {
-    run(async |bed| {
-        let app = open_shop(bed).await;
-        let retry = async || {
-            chat(&app, AGENT, "fail", json!({})).await.json(502);
-            sleep(Duration::from_secs(1)).await;
-            chat(&app, AGENT, "fail", json!({})).await.status
-        };
-        assert_eq!(retry().await, 400);
-        crate::old_clients::choose(
-            bed,
-            fleet_proto::v1::Compatibility { retries_run_again: Some(true), ..Default::default() },
-        )
-        .await;
-        assert_eq!(retry().await, 502);
-        assert_eq!(bed.received(AGENT).len(), 3);
-    });
-}

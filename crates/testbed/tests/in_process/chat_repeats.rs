@@ -9,8 +9,7 @@ use fleet_proto::{
     error::reason,
     v1::{
         ChatRepeats::{self, AfterLoss, Never, Unspecified},
-        Compatibility, Fleet, GrantRole, MessageAttempt, Role, SendMessageRequest,
-        SendMessageResponse, SetCompatibilityRequest,
+        Fleet, GrantRole, MessageAttempt, Role, SendMessageRequest, SendMessageResponse,
         access_service_client::AccessServiceClient,
         cluster_service_client::ClusterServiceClient,
     },
@@ -62,7 +61,7 @@ async fn with_crash<T>(bed: &Testbed, agent: &str, call: impl Future<Output = T>
 }
 
 #[test]
-fn the_request_or_the_fleet_or_the_cluster_chooses_and_a_second_run_is_marked() {
+fn the_request_or_the_fleet_chooses_and_a_second_run_is_marked() {
     run(async |bed| {
         let app = app(bed).await;
         for (choice, turns) in [(Unspecified, 2), (Never, 1), (AfterLoss, 2)] {
@@ -72,20 +71,15 @@ fn the_request_or_the_fleet_or_the_cluster_chooses_and_a_second_run_is_marked() 
             let (text, ran) = with_crash(bed, &agent, ask).await;
             assert_eq!((ran, text.contains("Earlier attempts")), (turns, turns == 2), "{text}");
         }
-        for (chats_run_once, fleet, request, over_http, over_grpc) in [
-            (false, Unspecified, Unspecified, 2, 1),
-            (false, Unspecified, Never, 1, 1),
-            (false, Never, Unspecified, 1, 1),
-            (false, AfterLoss, Never, 1, 1),
-            (true, Unspecified, Unspecified, 1, 1),
-            (true, AfterLoss, Unspecified, 2, 2),
-            (true, Never, AfterLoss, 2, 2),
+        for (fleet, request, over_http, over_grpc) in [
+            (Unspecified, Unspecified, 2, 1),
+            (Unspecified, Never, 1, 1),
+            (Never, Unspecified, 1, 1),
+            (AfterLoss, Never, 1, 1),
+            (AfterLoss, Unspecified, 2, 2),
+            (Never, AfterLoss, 2, 2),
         ] {
-            let row = format!("{chats_run_once} {fleet:?} {request:?}");
-            let stated =
-                Compatibility { chats_run_once: Some(chats_run_once), ..Default::default() };
-            let set = SetCompatibilityRequest { compatibility: Some(stated), ..Default::default() };
-            ClusterServiceClient::new(bed.admin()).set_compatibility(set).await.unwrap();
+            let row = format!("{fleet:?} {request:?}");
             let agent = format!("{}/a", fleet.word());
 
             let app = app.with_header("fleet-repeats", request.word());

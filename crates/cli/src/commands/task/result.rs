@@ -44,7 +44,7 @@ pub struct Saving {
     /// Replace files that exist in the folder of --save
     #[arg(long, requires = "save")]
     pub(super) overwrite: bool,
-    /// Form of the result in a file or a pipe [default: bytes, unless `compatibility` says text]
+    /// Form of the result in a file or a pipe [default: bytes]
     #[arg(long, value_name = "FORM")]
     pub(super) print: Option<Form>,
 }
@@ -83,7 +83,7 @@ pub(super) async fn print(
     ends_line: bool,
 ) -> Result<()> {
     let mut out: Stdout = io::stdout();
-    let is_text: bool = form.map_or(task.result_as_text, |form| form == Form::Text);
+    let is_text: bool = form == Some(Form::Text);
     let mut filter: Option<TextFilter> = (is_text || out.is_terminal()).then(TextFilter::default);
     let ends_line: bool = ends_line || filter.is_some();
     let mut write = |block: &[u8]| match &mut filter {
