@@ -80,7 +80,7 @@ fill:
   - [UpdateAgent, {agent: {name: fleets/g/agents/b, spec: {runtime: command, command: ["false"], description: new}}}]
   - [UpdateFleet, {fleet: {name: fleets/g, labels: {plan: small}}}]
   - [WaitForChange, &of_g {fleet: fleets/g}]
-  - [UpdateFleetAndAgents, {fleet: {name: fleets/g, environment: {TZ: UTC}}, trial_seconds: 600}]
+  - [UpdateFleetAndAgents, {fleet: {name: fleets/g, environment: {TZ: UTC}}, trial_seconds: 600, api_version: 14}]
   - [StopChange, *of_g]
   - [ResumeChange, *of_g]
   - [UndoChange, {fleet: fleets/g, validate_only: true}]

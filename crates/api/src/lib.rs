@@ -25,7 +25,6 @@ mod audit;
 mod backup;
 mod budgets;
 mod change;
-mod client_version;
 mod cluster;
 mod domain;
 mod erasures;
@@ -51,6 +50,7 @@ pub mod shutdown;
 mod status;
 mod task;
 mod token;
+mod update_rule;
 mod usage;
 mod wait;
 

@@ -21,7 +21,7 @@ use fleet_core::{
 use fleet_proto::{
     convert::tasks as convert,
     error::from_rejection,
-    later_fields::keep,
+    omissions::erased,
     resource,
     v1::{self, schedule_service_server::ScheduleService},
 };
@@ -37,7 +37,7 @@ use super::{
         submit::{check_attempts, check_session, check_text, parse_group, parse_time},
     },
 };
-use crate::client_version::{ClientVersion, Kept};
+use crate::update_rule::{StatedVersion, check_nothing_erased};
 
 /// Longest delay with which a missed time fires, unless the owner states one, in milliseconds.
 const CATCH_UP_MS: u64 = 3_600 * 1_000;
@@ -55,6 +55,15 @@ fn next_time(terms: &ScheduleTerms) -> Result<(Times, Timestamp), Status> {
     let times = Times::parse(&terms.cron, &terms.zone)?;
     let next = times.after(clock::cluster_now());
     Ok((times, next.ok_or_else(|| invalid_line(&terms.cron, "that day never comes"))?))
+}
+
+/// Returns a schedule without the values that its owner has left to the defaults.
+fn as_stated(stored: &Schedule) -> v1::Schedule {
+    let mut shown = convert::schedule(stored);
+    shown.attempts_max = stored.terms.failures_max.unwrap_or_default();
+    shown.attempts_stated = false;
+    shown.attempt_timeout.take_if(|_| stored.terms.attempt_ms.is_none());
+    shown
 }
 
 impl Api {
@@ -86,30 +95,6 @@ impl Api {
         Ok((key, terms))
     }
 
-    /// Gives a schedule the present values of the fields that are later than the client.
-    async fn completed_schedule(
-        &self,
-        mut new: v1::Schedule,
-        client: ClientVersion,
-    ) -> Result<(v1::Schedule, Kept), Status> {
-        let key = parse_name("schedule.name", &new.name)?;
-        let old = self.read(|state| {
-            let stored = state.schedules().get(&key)?;
-            let mut old = convert::schedule(stored);
-            // Only a stated value can be kept.
-            if !old.attempts_stated {
-                old.attempts_max = 0;
-            }
-            old.attempt_timeout.take_if(|_| stored.terms.attempt_ms.is_none());
-            Some(old)
-        });
-        let mut kept = Kept::default();
-        if let Some(old) = old.await? {
-            kept = client.complete(&mut new, |new, version| keep("schedule", &old, new, version));
-        }
-        Ok((new, kept))
-    }
-
     fn text_of(&self, terms: &ScheduleTerms) -> Option<String> {
         open_text(&self.secrets.sealing, &terms.recipient.fleet, &terms.sealed)
     }
@@ -127,25 +112,31 @@ impl ScheduleService for Api {
         request: Request<v1::SetScheduleRequest>,
     ) -> Result<Response<v1::SetScheduleResponse>, Status> {
         let caller = Caller::of(&request)?;
-        let message = request.get_ref();
-        let client = self.client_version(&request, message.api_version, &message.request_id, &[]);
         let mut request = request.into_inner();
+        let version = StatedVersion::parse(request.api_version)?;
         let stated = request.schedule.get_or_insert_default();
-        let (completed, kept) = self.completed_schedule(stated.clone(), client).await?;
+        let key = parse_name("schedule.name", &stated.name)?;
+        let stored =
+            self.read(|state| state.schedules().get(&key).map(|it| Schedule::clone(it))).await?;
+        let mut completed = stated.clone();
+        let keep = |old: &Schedule| version.keep("schedule", &as_stated(old), &mut completed, &[]);
+        let kept_fields = stored.as_ref().map(keep).unwrap_or_default();
         let (key, terms) = self.parse_schedule(&caller, &completed)?;
         // The log holds a hash of the request, from which a reader could guess a short prompt.
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
         let (times, next) = next_time(&terms)?;
         let is_done = self.is_done(&request.request_id, &request).await?;
-        let old = self.read(|state| state.schedules().get(&key).map(|it| it.terms.clone())).await?;
-        let old = old.filter(|_| !(is_done && request.only_new));
+        let old = stored.filter(|_| !(is_done && request.only_new));
         if request.only_new && old.is_some() {
             return Err(from_rejection(&Rejection::from(TaskRejection::ScheduleExists(
                 key.0, key.1,
             ))));
         }
-        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
+        if let Some(old) = old.as_ref().filter(|_| version == StatedVersion::None && !is_done) {
+            let result = as_stated(&Schedule { terms: terms.clone(), ..old.clone() });
+            check_nothing_erased(&erased("schedule", &as_stated(old), &completed, &result))?;
+        }
         let next_times = std::iter::successors(Some(next), |time| times.after(*time));
         let response = v1::SetScheduleResponse {
             kept_fields,
@@ -153,7 +144,7 @@ impl ScheduleService for Api {
             warnings: warnings(&terms.cron),
             attempts_max: terms.of_task(&key.1).failures_max,
             existed: old.is_some(),
-            changed: is_done || !old.is_some_and(|old| self.has_same_terms(&old, &terms)),
+            changed: is_done || !old.is_some_and(|old| self.has_same_terms(&old.terms, &terms)),
         };
         if !request.validate_only && !is_done {
             self.raft.read(|state| self.recipients(state, &terms.recipient))?;

@@ -17,6 +17,12 @@ pub fn pool() -> &'static DescriptorPool {
     })
 }
 
+/// Returns a message in the form that code can walk by the descriptors of its fields.
+pub(crate) fn dynamic<M: prost::Name>(message: &M) -> DynamicMessage {
+    DynamicMessage::decode(descriptor(&M::full_name()), message.encode_to_vec().as_slice())
+        .expect("an encoded message decodes by its own descriptor")
+}
+
 /// Returns the descriptor of an API message.
 pub(crate) fn descriptor(name: &str) -> MessageDescriptor {
     pool().get_message_by_name(name).expect("the name of an API message")

@@ -21,6 +21,7 @@ pub mod later_fields;
 mod map_values;
 pub mod mask;
 pub mod node_report;
+pub mod omissions;
 mod problem_sections;
 pub mod problems;
 pub mod providers;

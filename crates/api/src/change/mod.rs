@@ -1,20 +1,18 @@
 //! `fleet.v1.ChangeService`: new definitions for fleets and agents that run.
 //!
 //! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and
-//! undoes changes, and `view.rs` shows them.
+//! undoes changes, and `view.rs` shows them. `omissions.rs` guards the values that an edit leaves out.
 
+mod omissions;
 mod sets;
 mod steer;
 mod update;
 mod view;
 
-use std::slice;
-
 use fleet_core::{Operation, Outcome, Rejection};
 use fleet_proto::{
     convert::api as convert,
     error::{from_rejection, invalid_field},
-    later_fields::{API_VERSION, FLEET_OUTPUT, version_of_mask},
     mask, resource,
     v1::{
         self, Agent, GetChangeRequest, GetChangeResponse, ListChangesRequest, ListChangesResponse,
@@ -32,9 +30,15 @@ use tonic::{Request, Response, Status};
 
 pub(super) use self::update::{parse_at_once, parse_trial};
 
-use self::update::{Options, Updated};
+use self::{
+    omissions::Guarded,
+    update::{Options, Updated},
+};
 use super::Api;
-use crate::client_version::{ClientVersion, Kept, keep_in_fleet, keep_in_spec};
+use crate::update_rule::StatedVersion;
+
+/// Fields of a fleet that only the server sets.
+const FLEET_OUTPUT: [&str; 5] = ["agents", "create_time", "revision", "in_force", "values_hidden"];
 
 fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths.clone()).unwrap_or_default()
@@ -66,12 +70,6 @@ fn agent_mask(mask: Option<&FieldMask>) -> Result<Vec<String>, Status> {
             Err(bad_mask((path.clone(), why.into())))
         }
     }
-}
-
-/// Returns the request id as evidence of the command line, which always sends a mask where a call
-/// has `update_mask`.
-fn id_if_masked<'a>(mask: Option<&FieldMask>, request_id: &'a str) -> &'a str {
-    if mask.is_some() { request_id } else { "" }
 }
 
 /// Clears the values that an update must not take over from the present specification.
@@ -122,13 +120,13 @@ impl Api {
     }
 
     /// Returns the fleet of a request, with the present values of the fields that are outside of
-    /// the mask or unknown to the client. Adds the evidence of fleet and mask to `client`.
+    /// the mask or unknown to the client. Returns the paths of the latter fields, too.
     async fn masked_fleet(
         &self,
         new: Option<v1::Fleet>,
         mask: Option<&FieldMask>,
-        client: &mut ClientVersion,
-    ) -> Result<(v1::Fleet, Kept), Status> {
+        version: StatedVersion,
+    ) -> Result<(v1::Fleet, Vec<String>), Status> {
         let new: v1::Fleet = new.unwrap_or_default();
         let paths: Vec<String> = parse_mask(mask);
         let is_output =
@@ -139,30 +137,27 @@ impl Api {
         let old = self.fleet(resource::parse_fleet("fleet.name", &new.name)?).await?;
         let mut merged = mask::merge("fleet.v1.Fleet", &old, &new, &paths).map_err(bad_mask)?;
         if paths.is_empty() || paths == ["*"] {
-            // Only a mask removes bounds, so that an owner who may not set them need not send them.
+            // Only their own path removes bounds, so that a deployer need not send them.
             merged.bounds = merged.bounds.or_else(|| old.bounds.clone());
         }
-        client.shown = client.shown.max(version_of_mask::<v1::Fleet>(&paths));
-        client.check_echo(&merged, &new);
-        let kept = keep_in_fleet(&old, &mut merged, *client);
+        let kept = version.keep_in_fleet(&old, &mut merged, &paths);
         Ok((v1::Fleet { name: new.name, etag: new.etag, ..merged }, kept))
     }
 
     /// Gives agents the present values of the fields that are later than the client.
     fn completed_agents(
         &self,
-        fleet: &v1::Fleet,
         mut agents: Vec<Agent>,
-        client: ClientVersion,
-        kept: &mut Kept,
+        version: StatedVersion,
+        kept: &mut Vec<String>,
     ) -> Vec<Agent> {
-        for agent in agents.iter_mut().filter(|_| client.assumed() < API_VERSION) {
+        for agent in agents.iter_mut().filter(|_| version == StatedVersion::LastRelease) {
             // The update refuses invalid and unknown names.
             let Ok(id) = resource::parse_agent("agents.name", &agent.name) else { continue };
             let old = self.raft.read(|state| convert::agent(state, state.agent(&id)?).spec);
             if let Some((old, new)) = old.zip(agent.spec.as_mut()) {
                 let path = format!("agents.{}.spec", id.agent);
-                kept.extend(keep_in_spec(&path, fleet, &old, new, client));
+                kept.extend(version.keep(&path, &old, new, &[]));
             }
         }
         agents
@@ -198,14 +193,9 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateAgentRequest>,
     ) -> Result<Response<UpdateAgentResponse>, Status> {
-        let message = request.get_ref();
-        let new = message.agent.clone().unwrap_or_default();
-        let request_id = id_if_masked(message.update_mask.as_ref(), &message.request_id);
-        let mut client =
-            self.client_version(&request, message.api_version, request_id, slice::from_ref(&new));
-        // The mask of the command line names each field that it clears.
-        client.may_be_command_line = false;
         let request = request.into_inner();
+        let version = StatedVersion::parse(request.api_version)?;
+        let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
         let found = self.read(|state| {
@@ -221,17 +211,17 @@ impl ChangeService for Api {
             fleet.limits = None;
         }
         let mut merged = mask::merge("fleet.v1.Agent", &old, &new, &paths).map_err(bad_mask)?;
-        client.shown = client.shown.max(version_of_mask::<Agent>(&paths));
-        let mut kept = Kept::default();
+        let mut kept_fields = Vec::new();
         if let Some((old, new)) = old.spec.as_ref().zip(merged.spec.as_mut()) {
-            kept = keep_in_spec("agent.spec", &fleet, old, new, client);
+            let named: Vec<String> = paths.iter().map(|path| format!("agent.{path}")).collect();
+            kept_fields = version.keep("agent.spec", old, new, &named);
             drop_unnamed(new, &paths);
         }
-        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
         let agent = Agent { name: new.name, spec: merged.spec, etag: new.etag, ..Agent::default() };
         let options = Options {
             request_id: &request.request_id,
             agents_only: true,
+            guarded: Guarded::of_agent(version, &parse_mask(request.update_mask.as_ref())),
             validate_only: request.validate_only,
             trial_seconds: request.trial_seconds,
             ..Options::default()
@@ -253,17 +243,14 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateFleetRequest>,
     ) -> Result<Response<UpdateFleetResponse>, Status> {
-        let message = request.get_ref();
-        let request_id = id_if_masked(message.update_mask.as_ref(), &message.request_id);
-        let mut client = self.client_version(&request, message.api_version, request_id, &[]);
         let request = request.into_inner();
+        let version = StatedVersion::parse(request.api_version)?;
         let name = fleet_name(request.fleet.as_ref())?;
         let _turn = self.change_turns.of(&name).lock().await;
-        let (fleet, kept) = self
-            .masked_fleet(request.fleet.clone(), request.update_mask.as_ref(), &mut client)
-            .await?;
-        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
+        let mask = request.update_mask.as_ref();
+        let (fleet, kept_fields) = self.masked_fleet(request.fleet.clone(), mask, version).await?;
         let options = Options {
+            guarded: Guarded::of_fleet(version, &parse_mask(mask)),
             request_id: &request.request_id,
             validate_only: request.validate_only,
             at_once: request.at_once,
@@ -286,21 +273,15 @@ impl ChangeService for Api {
         &self,
         request: Request<UpdateFleetAndAgentsRequest>,
     ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
-        let message = request.get_ref();
-        let mut client = self.client_version(
-            &request,
-            message.api_version,
-            &message.request_id,
-            &message.agents,
-        );
         let request = request.into_inner();
+        let version = StatedVersion::parse(request.api_version)?;
         let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
-        let (fleet, mut kept) = self
-            .masked_fleet(request.fleet.clone(), request.fleet_mask.as_ref(), &mut client)
-            .await?;
-        let agents = self.completed_agents(&fleet, request.agents.clone(), client, &mut kept);
-        let kept_fields = self.check_kept(kept, &request.request_id, &request).await?;
+        let mask = request.fleet_mask.as_ref();
+        let (fleet, mut kept_fields) =
+            self.masked_fleet(request.fleet.clone(), mask, version).await?;
+        let agents = self.completed_agents(request.agents.clone(), version, &mut kept_fields);
         let options = Options {
+            guarded: Guarded::of_fleet(version, &parse_mask(mask)),
             request_id: &request.request_id,
             validate_only: request.validate_only,
             at_once: request.at_once,
@@ -331,6 +312,7 @@ impl ChangeService for Api {
             request_id: &request.request_id,
             agents_only: true,
             restart: true,
+            guarded: Guarded::Nothing,
             validate_only: request.validate_only,
             at_once: request.at_once,
             trial_seconds: request.trial_seconds,

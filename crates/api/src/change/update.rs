@@ -20,7 +20,11 @@ use fleet_types::{AgentId, FleetName, Revision, RuntimeName, limits::TRIAL_SECON
 use prost::Name;
 use tonic::{Code, Status};
 
-use super::{sets::check_none_carried, view::number_at};
+use super::{
+    omissions::{Guarded, Stated},
+    sets::check_none_carried,
+    view::number_at,
+};
 use crate::{
     Api,
     agent::{check_variable_count, check_version},
@@ -38,6 +42,7 @@ pub(super) struct Options<'a> {
     pub(super) agents_only: bool,
     /// True if all running agents are to be restarted.
     pub(super) restart: bool,
+    pub(super) guarded: Guarded,
     pub(super) validate_only: bool,
     pub(super) at_once: u32,
     pub(super) trial_seconds: u32,
@@ -290,6 +295,7 @@ impl Api {
         }
         let known = parse_etag("fleet.etag", &fleet.etag)?;
         let bundles = self.receive_files(&name, Some(&mut fleet), of_agents(&mut agents))?;
+        let stated = Stated::copy(options.guarded, &fleet, &agents);
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
         let op = ChangeFleet {
@@ -311,6 +317,9 @@ impl Api {
         };
         let (mut updated, is_change) =
             self.read(|state| self.rehearse(state, &op, &bundles)).await??;
+        if let Some(stated) = &stated {
+            self.raft.read(|state| stated.check(state, &op))?;
+        }
         self.raft.read(|state| check_variables(state, &op, &defaults.variables))?;
         self.raft.read(|state| check_none_carried(state, &op, &bundles))?;
         self.check_config(&op, &defaults)?;

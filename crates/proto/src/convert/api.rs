@@ -178,7 +178,7 @@ pub fn fleet(state: &core::State, fleet: &core::Fleet) -> v1::Fleet {
 }
 
 /// Returns a definition of a fleet as an API message without the fields for output.
-fn fleet_definition(
+pub fn fleet_definition(
     state: &core::State,
     fleet: &core::Fleet,
     spec: &core::model::FleetSpec,

@@ -204,15 +204,6 @@ pub fn parse_models(fleet: &v1::Fleet) -> Result<Models, Status> {
     })
 }
 
-/// Returns whether an agent has the network and the hosts that its fleet gives an agent which
-/// states neither.
-pub fn has_default_network(fleet: &v1::Fleet, spec: &v1::AgentSpec) -> bool {
-    parse_models(fleet).is_ok_and(|models| {
-        spec.network == network(models.default_network())
-            && spec.allowed_hosts == models.default_hosts().map(super::allowed_hosts::show)
-    })
-}
-
 /// Checks the model of an agent, which is empty or has the form `route/model`.
 ///
 /// # Errors

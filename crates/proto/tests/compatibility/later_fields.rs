@@ -1,15 +1,13 @@
-//! Checks that no client of a release erases a field that it cannot know.
+//! Checks that no client of the last release erases a field that it cannot know.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env,
     fmt::Debug,
-    fs,
 };
 
 use fleet_proto::{
     DESCRIPTORS,
-    later_fields::{API_VERSION, FLEET_OUTPUT, keep, version_of_request},
+    later_fields::{LATER, keep},
     v1,
 };
 use prost::Name;
@@ -21,35 +19,13 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 11] = [
-    // The server keeps the value if the field is absent.
-    "fleet.v1.BackupCredentials.s3_ca",
-    // An absent setting keeps its value.
-    "fleet.v1.Compatibility.refusals_skip_fallbacks",
-    "fleet.v1.Compatibility.retries_run_again",
-    "fleet.v1.Compatibility.trials_ignore_chats",
-    "fleet.v1.Compatibility.updates_clear_fields",
-    "fleet.v1.Compatibility.webhooks_pass_errors",
-    // The server refuses a request that would switch this off.
-    "fleet.v1.Domain.without_management",
-    // An absent setting keeps its value.
-    "fleet.v1.MovePolicy.heal",
-    "fleet.v1.MovePolicy.retry_parked",
-    // Options of the call, which no secret stores.
-    "fleet.v1.SetSecretRequest.at_once",
-    "fleet.v1.SetSecretRequest.trial_seconds",
-];
+const HARMLESS: [&str; 0] = [];
 
-/// Returns the releases that have updates, each with its version of the API.
-fn releases() -> impl Iterator<Item = (u32, DescriptorPool)> {
-    (8..).zip(RELEASED[1..].iter().copied().map(pool))
-}
-
-/// Returns the fields of a call's request at every depth, by their full names.
-fn fields_of(pool: &DescriptorPool, call: &str) -> BTreeMap<String, FieldDescriptor> {
+/// Returns the fields of a message at every depth, by their full names.
+fn fields_of(pool: &DescriptorPool, message: &str) -> BTreeMap<String, FieldDescriptor> {
     let mut found = BTreeMap::new();
     let mut open: Vec<MessageDescriptor> =
-        pool.get_message_by_name(&format!("fleet.v1.{call}Request")).into_iter().collect();
+        pool.get_message_by_name(&format!("fleet.v1.{message}")).into_iter().collect();
     while let Some(message) = open.pop() {
         for field in message.fields() {
             if found.insert(field.full_name().to_owned(), field.clone()).is_none() {
@@ -61,47 +37,35 @@ fn fields_of(pool: &DescriptorPool, call: &str) -> BTreeMap<String, FieldDescrip
     found
 }
 
-#[test]
-fn the_table_has_the_fields_of_each_release() {
-    let mut seen: BTreeSet<String> = BTreeSet::new();
-    let mut rows: BTreeMap<(String, u32), BTreeSet<String>> = BTreeMap::new();
-    for (version, release) in releases() {
-        for (name, field) in KEEPING.iter().flat_map(|call| fields_of(&release, call)) {
-            if seen.insert(name) {
-                let message: String = field.parent_message().full_name().into();
-                rows.entry((message, version)).or_default().insert(field.name().into());
-            }
-        }
-    }
-    let mut table = String::new();
-    for ((message, version), fields) in rows {
-        table += &format!("{message} {version} {}\n", Vec::from_iter(fields).join(" "));
-    }
-    let file: String = env::var("CARGO_MANIFEST_DIR").unwrap() + "/src/released_fields.txt";
-    if env::var_os("UPDATE").is_some() {
-        fs::write(&file, &table).unwrap();
-    }
-    assert_eq!(fs::read_to_string(file).unwrap(), table, "run this test with UPDATE=1");
-    assert_eq!(API_VERSION, releases().last().unwrap().0 + 1, "raise API_VERSION");
+/// Returns the fields of a message at every depth that the release lacks.
+fn later_fields_of(message: &str) -> Vec<String> {
+    let known = fields_of(&pool(RELEASED), message);
+    fields_of(&pool(DESCRIPTORS), message)
+        .into_keys()
+        .filter(|it| !known.contains_key(it))
+        .collect()
 }
 
-/// Lets the client of each release read a record with all fields, and send the record back.
+#[test]
+fn the_list_has_the_fields_that_the_release_lacks() {
+    let records = ["Fleet", "AgentSpec", "Schedule"];
+    let later: BTreeSet<String> = records.into_iter().flat_map(later_fields_of).collect();
+    assert_eq!(Vec::from_iter(later), LATER, "list the field in `later_fields::LATER`");
+}
+
+/// Lets a client of the release read a record with all fields, and send the record back.
 fn assert_survives<M: Name + Default + PartialEq + Debug>() {
     let name: String = M::full_name();
     let present: MessageDescriptor = pool(DESCRIPTORS).get_message_by_name(&name).expect(&name);
     let mut whole = filled(&present, 0);
-    for output in FLEET_OUTPUT.into_iter().chain(["warnings", "attempts_stated"]) {
-        whole.clear_field_by_name(output);
-    }
+    // Only the server sets this copy of the fleet.
+    whole.clear_field_by_name("in_force");
     let stored: M = whole.transcode_to().expect(&name);
-    for (version, release) in releases() {
-        let Some(known) = release.get_message_by_name(&name) else { continue };
-        let read = DynamicMessage::decode(known, stored.encode_to_vec().as_slice()).expect(&name);
-        let mut sent: M = without_unknown_fields(read).transcode_to().expect(&name);
-        assert!(version_of_request(&sent, 0) <= version, "{name}");
-        keep("", &stored, &mut sent, version);
-        assert_eq!(sent, stored, "a client of version {version} erases a field of {name}");
-    }
+    let known = pool(RELEASED).get_message_by_name(&name).expect(&name);
+    let read = DynamicMessage::decode(known, stored.encode_to_vec().as_slice()).expect(&name);
+    let mut sent: M = without_unknown_fields(read).transcode_to().expect(&name);
+    keep("", &stored, &mut sent, &[]);
+    assert_eq!(sent, stored, "a client of the release erases a field of {name}");
 }
 
 fn without_unknown_fields(mut message: DynamicMessage) -> DynamicMessage {
@@ -119,7 +83,7 @@ fn without_unknown_fields(mut message: DynamicMessage) -> DynamicMessage {
 }
 
 #[test]
-fn every_field_survives_the_update_of_every_release() {
+fn every_field_survives_an_update_by_the_release() {
     assert_survives::<v1::Fleet>();
     assert_survives::<v1::AgentSpec>();
     assert_survives::<v1::Schedule>();
@@ -127,17 +91,11 @@ fn every_field_survives_the_update_of_every_release() {
 
 #[test]
 fn no_other_replacing_call_has_a_later_field() {
-    let present: DescriptorPool = pool(DESCRIPTORS);
     let mut later: BTreeSet<String> = BTreeSet::new();
-    for release in RELEASED.iter().copied().map(pool) {
-        for service in release.services().filter(|it| it.package_name() == "fleet.v1") {
-            for method in service.methods().filter(|it| !KEEPING.contains(&it.name())) {
-                let call: &str = method.name();
-                if ["Set", "Update", "Replace", "Put"].iter().any(|verb| call.starts_with(verb)) {
-                    let known = fields_of(&release, call);
-                    let all = fields_of(&present, call).into_keys();
-                    later.extend(all.filter(|name| !known.contains_key(name)));
-                }
+    for service in pool(RELEASED).services().filter(|it| it.package_name() == "fleet.v1") {
+        for method in service.methods().filter(|it| !KEEPING.contains(&it.name())) {
+            if ["Set", "Update", "Replace", "Put"].iter().any(|it| method.name().starts_with(it)) {
+                later.extend(later_fields_of(method.input().name()));
             }
         }
     }

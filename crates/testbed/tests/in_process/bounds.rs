@@ -51,7 +51,11 @@ fn creation(fleet: Fleet) -> v1::CreateFleetRequest {
 }
 
 fn update(fleet: Fleet) -> v1::UpdateFleetRequest {
-    v1::UpdateFleetRequest { fleet: Some(fleet), ..Default::default() }
+    v1::UpdateFleetRequest {
+        fleet: Some(fleet),
+        api_version: fleet_proto::later_fields::API_VERSION,
+        ..Default::default()
+    }
 }
 
 async fn take_on(bed: &Testbed, fleet: &Fleet) {
@@ -84,7 +88,7 @@ fn only_an_admin_changes_budget_routes_and_keys_or_the_fleet_itself() {
                 assert_eq!(why(changes.update_fleet(request).await), "BOUND_NEEDS_ADMIN");
             }
         }
-        // A client of an earlier release states no bounds.
+        // A deployer need not state the bounds.
         let lowered = update(Fleet { bounds: None, priority: -1, ..fleet.clone() });
         let kept = changes.update_fleet(lowered).await.unwrap().into_inner().fleet.unwrap();
         assert_eq!(kept.bounds, fleet.bounds);
@@ -267,7 +271,7 @@ fn the_next_fleet_inherits_no_route_caller_task_or_session_in_other_fleets() {
         }
         // Only an undo brings back the route and the caller of `h`.
         let mut changes = ChangeServiceClient::new(bed.admin());
-        let clear = v1::UpdateFleetRequest { api_version: 10, ..update(plain("h")) };
+        let clear = update(plain("h"));
         changes.update_fleet(clear).await.unwrap();
         bed.script("g/b", |message| async move { fleet_testbed::Outcome::Reply(message.session) });
         bed.create_agent("g/b").await;

@@ -32,7 +32,11 @@ fn at(cron: &str) -> Schedule {
 }
 
 async fn set(bed: &Testbed, schedule: Schedule) -> Result<SetScheduleResponse, Status> {
-    let request = SetScheduleRequest { schedule: Some(schedule), ..Default::default() };
+    let request = SetScheduleRequest {
+        schedule: Some(schedule),
+        api_version: fleet_proto::later_fields::API_VERSION,
+        ..Default::default()
+    };
     Ok(ScheduleServiceClient::new(bed.admin()).set_schedule(request).await?.into_inner())
 }
 

@@ -190,3 +190,23 @@ fn the_status_names_a_task_that_waits_for_a_stopped_agent() {
         assert_eq!(bed.problem("TASKS_WAITING").await, None);
     });
 }
+
+#[test]
+fn an_outage_adds_attempts_only_without_a_stated_number() {
+    run(async |bed| {
+        let mut tasks: Vec<(String, u32)> = Vec::new();
+        bed.create_fleet("f").await;
+        for number in 0..9 {
+            bed.create_agent(&format!("f/a{number}")).await;
+        }
+        for (number, attempts_max) in [0, 2, 3].repeat(3).into_iter().enumerate() {
+            let request = task_request(&format!("f/a{number}"), "fail");
+            let name = bed.submit(SubmitTaskRequest { attempts_max, ..request }).await;
+            tasks.push((name, attempts_max));
+        }
+        for (name, stated) in tasks.iter().rev() {
+            let runs: u32 = bed.wait_ended(name).await.attempts;
+            assert!(if *stated == 0 { runs > 3 } else { runs == *stated }, "{runs} of {stated}");
+        }
+    });
+}
