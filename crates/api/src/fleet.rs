@@ -165,6 +165,7 @@ impl Api {
         self.check_shared_environment(&fleet.environment)?;
         let (create, defaults) = parse(name, fleet)?;
         self.check_models(&create.models, &create.secrets)?;
+        self.check_new_keys(&create.fleet, &create.models)?;
         Ok((create, defaults))
     }
 

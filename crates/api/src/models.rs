@@ -4,12 +4,13 @@ use fleet_client::outbound::parse_roots;
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
     model::{Models, allows_model},
+    rules::RULES_OF_SETTINGS_AS_KEYS,
 };
 use fleet_proto::{
     convert::models::{api, api_name},
     error::{invalid_field, status},
 };
-use fleet_types::SecretName;
+use fleet_types::{FleetName, SecretName};
 use tonic::{Code, Status};
 
 use super::{Api, budgets::without_routes};
@@ -69,7 +70,24 @@ pub(super) fn check_change(state: &State, change: &ChangeFleet) -> Result<(), St
     Ok(())
 }
 
+/// Returns whether `new` turns `trials_ignore_chats` on, or `refusals_skip_fallbacks` of a route.
+fn turns_key_on(old: &Models, new: &Models) -> bool {
+    let skips = |route: &fleet_core::model::Route| route.options.refusals_skip_fallbacks;
+    new.trials_ignore_chats && !old.trials_ignore_chats
+        || new.routes.iter().any(|(name, it)| skips(it) && !old.routes.get(name).is_some_and(skips))
+}
+
 impl Api {
+    /// Refuses to turn a key of rules 14 on while a node would ignore that key. A key that is on
+    /// may stay so, because the upgrade of the voters may have set it while a worker is still old.
+    pub(super) fn check_new_keys(&self, fleet: &FleetName, new: &Models) -> Result<(), Status> {
+        let is_new = self.raft.read(|state| match state.fleets().get(fleet) {
+            Some(old) => turns_key_on(&old.models, new),
+            None => turns_key_on(&Models::default(), new),
+        });
+        if is_new { self.check_node_rules(RULES_OF_SETTINGS_AS_KEYS) } else { Ok(()) }
+    }
+
     /// Checks the routes and the budget of a fleet whose agents get `secrets`.
     pub(super) fn check_models(
         &self,

@@ -108,7 +108,6 @@ pub(super) fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretNam
 
 impl Api {
     /// Refuses a call while a node knows only rules before `first`.
-    #[allow(dead_code, reason = "no call needs rules 14 yet")]
     pub(super) fn check_node_rules(&self, first: u32) -> Result<(), Status> {
         self.raft.read(|state| match state.node_before_rules(first) {
             Some(node) => Err(from_rejection_in(state, &Rejection::TooOld(node))),

@@ -5,13 +5,14 @@
 //! file and no variable: its user supplies the texts, and a [`format::Folder`] with their files.
 //!
 //! Read [`format`](mod@format) first, then [`plan`], [`apply`] and [`export`]. The commands that
-//! edit a single definition share [`words`], [`keys`] and [`schedule`].
+//! edit a single definition share [`words`], [`keys`], [`schedule`] and [`older_leader`].
 #![forbid(unsafe_code)]
 
 pub mod apply;
 pub mod export;
 pub mod format;
 pub mod keys;
+pub mod older_leader;
 pub mod plan;
 mod refusal;
 pub mod runtimes;

@@ -38,8 +38,17 @@ const ORDER: &[(&str, &[&str])] = &[
     (
         "manifest",
         &[
-            "keys", "refusal", "session", "runtimes", "schedule", "format", "words", "plan",
-            "apply", "export",
+            "keys",
+            "refusal",
+            "session",
+            "older_leader",
+            "runtimes",
+            "schedule",
+            "format",
+            "words",
+            "plan",
+            "apply",
+            "export",
         ],
     ),
     (

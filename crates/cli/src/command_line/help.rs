@@ -98,7 +98,7 @@ const DEFINITION: &[Group] = &[
     ),
     ("Bounds of the network, for admins", "max-network max-hosts"),
     ("Page", "contact"),
-    ("Failover", "class home home-copy-age chat-repeats"),
+    ("Failover", "class home home-copy-age chat-repeats trials-ignore-chats"),
     ("Rollout", "dry-run at-once trial no-wait timeout"),
 ];
 

@@ -73,13 +73,16 @@ pub struct Definition {
     /// query=NAME=VALUE, headers=NAME=VALUE, secret_headers=NAME=SECRET, key_header=NAME,
     /// ca_file=FILE, proxy=URL and proxy_secret=SECRET. Repeat a key for each item of a list.
     ///
+    /// With refusals_skip_fallbacks=true, a request that the provider refuses as invalid goes to no
+    /// fallback. A route that is stated again keeps that key until you set it to false.
+    ///
     /// The FORMAT http leads to any other API. It needs 'allow=METHOD /PATH', and takes user=NAME
     /// for a Basic login. idempotent=true says that the server honours Idempotency-Key.
     ///
     /// The FORMAT tcp leads to a database or any other server. It needs port=PORT, from 7410 to
     /// 7417, and takes url=tcp://HOST:PORT or an agent, and wait_for_copy=false.
     #[arg(long = "route", value_parser = routes::route, value_name = "ROUTE")]
-    routes: Vec<(String, v1::ModelRoute)>,
+    routes: Vec<(String, routes::Route)>,
     /// Most tokens that all agents together may use through routes on one day, like 50M; 0 for no
     /// limit
     #[arg(long, value_parser = units::tokens, value_name = "COUNT")]
@@ -111,6 +114,9 @@ pub struct Definition {
     /// chats over HTTP are repeated.
     #[arg(long, value_name = "WHEN", value_parser = v1::ChatRepeats::from_word)]
     chat_repeats: Option<v1::ChatRepeats>,
+    /// Let failed chats neither stop a change nor fail an apply [default: false]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    trials_ignore_chats: Option<bool>,
     /// Network of an agent that states none: all, internet or local [default: --max-network]
     #[arg(long, value_parser = bounds::fleet_network)]
     network: Option<i32>,
@@ -134,7 +140,8 @@ impl Definition {
         mask.set("priority", &mut fleet.priority, self.priority);
         mask.add("secrets", &mut fleet.secrets, self.secrets);
         mask.extend("environment", &mut fleet.environment, unique("--env", self.environment)?);
-        mask.extend("models", &mut fleet.models, unique("--route", self.routes)?);
+        let routes = routes::replacing(unique("--route", self.routes)?, &fleet.models);
+        mask.extend("models", &mut fleet.models, routes);
         mask.set("tokens_per_day", &mut fleet.tokens_per_day, self.tokens_per_day);
         self.quota.write_fleet(fleet, mask);
         let reach = Reach::of(&mut fleet.network, &mut fleet.allowed_hosts);
@@ -145,6 +152,7 @@ impl Definition {
         mask.set("currency", &mut fleet.currency, self.currency);
         mask.set("contact", &mut fleet.contact, self.contact);
         mask.set("chat_repeats", &mut fleet.chat_repeats, self.chat_repeats.map(Into::into));
+        mask.set("trials_ignore_chats", &mut fleet.trials_ignore_chats, self.trials_ignore_chats);
         mask.add("callers", &mut fleet.callers, self.callers);
         // The cluster keeps the callers in this order.
         fleet.callers.sort();
@@ -371,6 +379,7 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>
         ("contact", fleet.contact.clone()),
         ("callers", fleet.callers.join(", ")),
         ("repeats", if fleet.chat_repeats == 0 { "" } else { fleet.chat_repeats().word() }.into()),
+        ("trials", if fleet.trials_ignore_chats { "ignore failed chats" } else { "" }.into()),
         // Only the names, because the values may be secrets.
         ("environment", fleet.environment.keys().cloned().collect::<Vec<_>>().join(" ")),
         ("files", output::files(fleet.files.as_ref())),
@@ -404,6 +413,7 @@ pub(super) async fn update(global: &Global, client: &Client, args: UpdateFleet) 
     let (mut fleet, mut mask) = (before.clone(), Mask::default());
     args.remove(&mut fleet, &mut mask)?;
     args.definition.write(&mut fleet, &mut mask)?;
+    fleet_manifest::older_leader::require(client, &[&fleet]).await?;
     name_new_routes(&crate::output::note, &name, &before, &fleet);
     models::name_missing_providers(client, &fleet).await;
     if let Some(version) = &args.version {
@@ -486,6 +496,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         Fleet::Create { name, definition } => {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
+            fleet_manifest::older_leader::require(&client, &[&fleet]).await?;
             models::name_missing_providers(&client, &fleet).await;
             name_missing(&client, &name, &named_secrets(&fleet)).await?;
             create(global, &client, name, fleet).await?;

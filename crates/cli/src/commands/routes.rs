@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, fs::File, io::Read};
 
-pub use fleet_manifest::format::routes::routes;
-use fleet_manifest::format::routes::{Format, Route, Timeout};
+use fleet_manifest::format::routes::{Format, Timeout};
+pub use fleet_manifest::format::routes::{Route, replacing, routes};
 use fleet_proto::v1;
 use fleet_types::limits::ROUTES_BYTES_MAX;
 
 /// The optional keys of a route in an option.
 const FURTHER_KEYS: &str = "fallback, timeout, allowed_models, query, headers, secret_headers, \
                             key_header, ca_file, proxy, proxy_secret, provider, allow, user, \
-                            idempotent, port and wait_for_copy";
+                            idempotent, refusals_skip_fallbacks, port and wait_for_copy";
 
 /// The form of a route in an option.
 const ROUTE_FORM: &str =
@@ -43,10 +43,11 @@ fn read_ca(path: &str) -> Result<String, String> {
 
 /// Parses a route with its name, like
 /// `main:api=openai,url=https://api.openai.com/v1,secret=openai`.
-pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
+pub fn route(text: &str) -> Result<(String, Route), String> {
     let (name, pairs) =
         text.split_once(':').filter(|(name, _)| !name.contains('=')).ok_or(ROUTE_FORM)?;
     let mut route = v1::ModelRoute::default();
+    let mut skips_fallbacks: Option<bool> = None;
     for pair in pairs.split(',') {
         let no_pair = || format!("{ROUTE_FORM}; repeat a key for each entry of a list");
         let (key, value): (&str, &str) = pair.trim().split_once('=').ok_or_else(no_pair)?;
@@ -72,6 +73,7 @@ pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
             }
             "wait_for_copy" => route.wait_for_copy = Some(truth(key, value)?),
             "idempotent" => route.idempotent = truth(key, value)?,
+            "refusals_skip_fallbacks" => skips_fallbacks = Some(truth(key, value)?),
             "proxy" => route.proxy = value.into(),
             "proxy_secret" => route.proxy_secret = value.into(),
             _ => {
@@ -81,8 +83,9 @@ pub fn route(text: &str) -> Result<(String, v1::ModelRoute), String> {
             }
         }
     }
-    // The way through the form of a manifest trims the values.
-    Ok((name.to_owned(), Route::from(route).into()))
+    let mut route = Route::from(route);
+    route.refusals_skip_fallbacks = skips_fallbacks;
+    Ok((name.to_owned(), route))
 }
 
 /// Returns a line for the health of each route, and for each agent whose requests fail.
@@ -111,8 +114,10 @@ mod tests {
                     proxy_secret=p,fallback=b,fallback=c/m:8b,allowed_models=m*,timeout=90s,\
                     query=v=1,headers=x-a=b=c,secret_headers=x-auth=t";
         let tcp = "db:api=tcp,agent=data/pg,port=7410,wait_for_copy=false";
-        for text in [text, tcp, "shop:api=http,url=http://a,idempotent=true"] {
+        let strict = "main:api=openai,url=https://a,refusals_skip_fallbacks=true";
+        for text in [text, tcp, strict, "shop:api=http,url=http://a,idempotent=true"] {
             let (name, parsed) = route(text).unwrap();
+            let parsed = v1::ModelRoute::from(parsed);
             assert_eq!(routes(&[(name, parsed.clone())].into()).trim(), text);
             let exported = serde_json::to_string(&Route::from(parsed.clone())).unwrap();
             assert_eq!(parsed, serde_json::from_str::<Route>(&exported).unwrap().into());

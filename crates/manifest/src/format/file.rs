@@ -141,6 +141,8 @@ pub struct FleetEntry {
     #[serde(skip_serializing_if = "is_default")]
     chat_repeats: Option<RepeatsEntry>,
     #[serde(skip_serializing_if = "is_default")]
+    trials_ignore_chats: Option<bool>,
+    #[serde(skip_serializing_if = "is_default")]
     currency: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     contact: Option<String>,
@@ -289,6 +291,7 @@ impl FleetEntry {
             currency: self.currency.as_ref().unwrap_or(&present.currency).clone(),
             contact: self.contact.as_ref().unwrap_or(&present.contact).clone(),
             chat_repeats: self.chat_repeats.map_or(present.chat_repeats, |it| it.0.into()),
+            trials_ignore_chats: self.trials_ignore_chats.unwrap_or(present.trials_ignore_chats),
             ports: self.ports.unwrap_or(present.ports),
             priority: self.priority.unwrap_or(present.priority),
             tokens_per_day: self.tokens_per_day.unwrap_or(present.tokens_per_day),
@@ -323,8 +326,7 @@ impl FleetEntry {
             fleet.environment.clone_from(environment);
         }
         if let Some(routes) = &self.models {
-            fleet.models =
-                routes.iter().map(|(name, it)| (name.clone(), it.clone().into())).collect();
+            fleet.models = super::routes::replacing(routes.clone(), &present.models);
         }
         if let Some(prices) = &self.prices {
             fleet.prices =
@@ -363,6 +365,7 @@ impl From<Fleet> for FleetEntry {
             currency: stated(fleet.currency),
             contact: stated(fleet.contact),
             chat_repeats: stated(RepeatsEntry(fleet.chat_repeats.try_into().unwrap_or_default())),
+            trials_ignore_chats: stated(fleet.trials_ignore_chats),
             // `sets::export` replaces the digest by the files.
             files: fleet.files.map(|set| Files::Text(set.digest)),
             file_sets: BTreeMap::new(),
@@ -718,6 +721,7 @@ fleets:
     secrets: [hook, openai]
     callers: [dev, shop]
     chat_repeats: never
+    trials_ignore_chats: true
     currency: EUR
     contact: help@example.com
     environment: {TZ: UTC}

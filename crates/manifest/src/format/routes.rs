@@ -98,6 +98,9 @@ pub struct Route {
     user: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     idempotent: bool,
+    /// Absent if the route is to keep its present value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusals_skip_fallbacks: Option<bool>,
 }
 
 fn trimmed(text: impl AsRef<str>) -> String {
@@ -127,7 +130,7 @@ impl From<Route> for v1::ModelRoute {
             port: route.port.unwrap_or(0),
             wait_for_copy: route.wait_for_copy,
             idempotent: route.idempotent,
-            refusals_skip_fallbacks: false,
+            refusals_skip_fallbacks: route.refusals_skip_fallbacks.unwrap_or(false),
         }
     }
 }
@@ -155,12 +158,31 @@ impl From<v1::ModelRoute> for Route {
             port: (route.port > 0).then_some(route.port),
             wait_for_copy: route.wait_for_copy,
             idempotent: route.idempotent,
+            refusals_skip_fallbacks: route.refusals_skip_fallbacks.then_some(true),
         }
     }
 }
 
+/// Returns the `stated` routes as they replace the `present` routes of the same names.
+///
+/// A route keeps an unstated `refusals_skip_fallbacks`, because an upgrade may have set that key
+/// without the owner's knowledge. Only a route for models can have the key.
+pub fn replacing(
+    stated: BTreeMap<String, Route>,
+    present: &BTreeMap<String, v1::ModelRoute>,
+) -> BTreeMap<String, v1::ModelRoute> {
+    let complete = |(name, mut route): (String, Route)| {
+        let old = present.get(&name).filter(|_| !matches!(route.api.0, Api::Http | Api::Tcp));
+        let kept: Option<bool> = old.map(|it| it.refusals_skip_fallbacks);
+        route.refusals_skip_fallbacks = route.refusals_skip_fallbacks.or(kept);
+        (name, route.into())
+    };
+    stated.into_iter().map(complete).collect()
+}
+
 /// Returns the stated keys of a route, in the form of the option.
 fn pairs(route: &v1::ModelRoute) -> String {
+    let if_true = |is_on: bool| if is_on { "true".into() } else { String::new() };
     let mut facts: Vec<(&str, String)> = vec![
         ("api", api_name(route.api()).into()),
         ("url", route.url.clone()),
@@ -173,7 +195,8 @@ fn pairs(route: &v1::ModelRoute) -> String {
         ("proxy", route.proxy.clone()),
         ("proxy_secret", route.proxy_secret.clone()),
         ("user", route.user.clone()),
-        ("idempotent", if route.idempotent { "true".into() } else { String::new() }),
+        ("idempotent", if_true(route.idempotent)),
+        ("refusals_skip_fallbacks", if_true(route.refusals_skip_fallbacks)),
     ];
     facts.extend(route.allow.iter().map(|rule| ("allow", rule.clone())));
     for (key, list) in [("fallback", &route.fallback), ("allowed_models", &route.allowed_models)] {

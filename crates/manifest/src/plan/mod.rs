@@ -315,6 +315,8 @@ pub(crate) async fn rehearse_all(
         compared.push(compare(session, fleet, options).await?);
     }
 
+    let fleets: Vec<_> = compared.iter().map(|it| &it.fleet).collect();
+    crate::older_leader::require(session.client, &fleets).await?;
     let runtimes = runtimes::list(session.client).await?;
     for fleet in &compared {
         name_missing(session.client, session.note, &fleet.name, &secret_names(session, fleet))

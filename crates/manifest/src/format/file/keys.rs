@@ -15,7 +15,7 @@ impl FleetEntry {
         stated!(
             config labels wants home ports priority bounds network allowed_hosts limits secrets
             environment models tokens_per_day tokens_per_month cost_per_day cost_per_month
-            calls_per_minute prices callers chat_repeats currency contact files
+            calls_per_minute prices callers chat_repeats trials_ignore_chats currency contact files
         )
     }
 }
