@@ -157,3 +157,30 @@ impl Api {
         check_hidden(models, "agent.spec.secrets", &spec.secrets)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::{convert::models::parse_models, v1};
+
+    use super::*;
+
+    fn models(trials_ignore_chats: bool, name: &str, refusals_skip_fallbacks: bool) -> Models {
+        let route = v1::ModelRoute {
+            api: v1::model_route::Api::Openai.into(),
+            url: "http://provider.invalid".into(),
+            refusals_skip_fallbacks,
+            ..Default::default()
+        };
+        let models = [(name.into(), route)].into();
+        parse_models(&v1::Fleet { trials_ignore_chats, models, ..Default::default() }).unwrap()
+    }
+
+    #[test]
+    fn only_a_key_that_is_not_on_yet_waits_for_all_nodes() {
+        let (off, on) = (models(false, "a", false), models(true, "a", true));
+        assert!(turns_key_on(&off, &models(true, "a", false)));
+        assert!(turns_key_on(&off, &models(false, "a", true)));
+        assert!(turns_key_on(&on, &models(true, "b", true)), "another route");
+        assert!(!turns_key_on(&on, &on) && !turns_key_on(&on, &off) && !turns_key_on(&off, &off));
+    }
+}

@@ -79,7 +79,7 @@ impl Leader {
         }
         let mut shown = self.api.show_agent(state, agent);
         if self.must_serve
-            && state.compatibility().trials_ignore_chats
+            && state.fleets().get(&agent.id.fleet).is_some_and(|it| state.trials_ignore_chats(it))
             && let Some(told) = &mut shown.condition
             && told.reason() == v1::agent_condition::Reason::MessagesFailing
         {

@@ -1,7 +1,7 @@
-//! Checks that clients and nodes of released versions still understand this version.
+//! Checks that clients and nodes of the last release still understand this version.
 //!
-//! `cluster-tests/fixtures` holds the protobuf descriptors of each released version. Everything in
-//! them must still exist, with the same numbers and types. Additions are allowed.
+//! `cluster-tests/fixtures` holds the protobuf descriptors of that release. Everything in them must
+//! still exist, with the same numbers and types, except for [`REMOVED`]. Additions are allowed.
 
 #[path = "compatibility/later_fields.rs"]
 mod later_fields;
@@ -15,13 +15,21 @@ use prost_reflect::{
     MessageDescriptor, MethodDescriptor, ReflectMessage, Value,
 };
 
-const RELEASED: &[&[u8]] = &[
-    include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin"),
-    include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin"),
-    include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin"),
-    include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin"),
-    include_bytes!("../../../cluster-tests/fixtures/api-2667f8a.bin"),
-    include_bytes!("../../../cluster-tests/fixtures/api-ee016ab.bin"),
+const RELEASED: &[u8] = include_bytes!("../../../cluster-tests/fixtures/api-2d8ede4.bin");
+
+/// The methods, messages and fields that this version has removed. A message takes its fields
+/// along. Each public name has an upgrade step in the changelog. Empty the list after a release.
+const REMOVED: &[&str] = &[
+    "fleet.v1.ClusterService.SeparateFleets",
+    "fleet.v1.ClusterService.SetCompatibility",
+    "fleet.v1.ClusterStatus.compatibility",
+    "fleet.v1.Compatibility",
+    "fleet.v1.GetCallerResponse.retries_run_again",
+    "fleet.v1.SeparateFleetsRequest",
+    "fleet.v1.SeparateFleetsResponse",
+    "fleet.v1.SetCompatibilityRequest",
+    "fleet.v1.SetCompatibilityResponse",
+    "fleet.v1.Task.result_as_text",
 ];
 
 /// Depth to which test messages are filled. Some messages may contain themselves.
@@ -103,7 +111,7 @@ fn sample(kind: &Kind, depth: usize) -> Value {
 /// value.
 fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
-    for field in descriptor.fields() {
+    for field in descriptor.fields().filter(|it| !REMOVED.contains(&it.full_name())) {
         let kind = field.kind();
         if depth == DEPTH_MAX && matches!(kind, Kind::Message(_)) {
             continue;
@@ -127,27 +135,33 @@ fn filled(descriptor: &MessageDescriptor, depth: usize) -> DynamicMessage {
     message
 }
 
+/// Returns the entry of [`REMOVED`] that covers a line of [`parts`].
+fn removal_of(part: &str) -> Option<&'static str> {
+    let name: &str = part.split([' ', '(']).nth(1)?;
+    REMOVED.iter().copied().find(|it| name == *it || name.starts_with(&format!("{it}.")))
+}
+
 #[test]
-fn everything_that_was_released_still_exists() {
+fn exactly_the_named_parts_of_the_release_are_gone() {
     let present: BTreeSet<String> = parts(&pool(DESCRIPTORS)).into_iter().collect();
-    for bytes in RELEASED {
-        let released = parts(&pool(bytes));
-        let missing: Vec<&String> =
-            released.iter().filter(|part| !present.contains(*part)).collect();
-        assert!(released.len() > 1_000, "only {} parts were compared", released.len());
-        assert!(missing.is_empty(), "missing or changed:\n{missing:#?}");
-    }
+    let released = parts(&pool(RELEASED));
+    assert!(released.len() > 1_000, "only {} parts were compared", released.len());
+    let missing: Vec<&String> = released.iter().filter(|it| !present.contains(*it)).collect();
+    let unnamed: Vec<_> = missing.iter().filter(|it| removal_of(it).is_none()).collect();
+    assert!(unnamed.is_empty(), "missing or changed:\n{unnamed:#?}");
+    let gone: BTreeSet<&str> = missing.iter().filter_map(|it| removal_of(it)).collect();
+    assert_eq!(Vec::from_iter(gone), REMOVED, "list only what is gone, in order");
+    assert_eq!(present.iter().find(|it| removal_of(it).is_some()), None, "a name has come back");
 }
 
 #[test]
 fn released_messages_pass_through_this_version_unchanged() {
     let present = pool(DESCRIPTORS);
-    let released: Vec<DescriptorPool> = RELEASED.iter().copied().map(pool).collect();
-    let messages = released.iter().flat_map(DescriptorPool::all_messages);
-    for descriptor in messages.filter(|message| !message.is_map_entry()) {
+    let is_kept = |it: &MessageDescriptor| !it.is_map_entry() && !REMOVED.contains(&it.full_name());
+    for descriptor in pool(RELEASED).all_messages().filter(is_kept) {
         let name = descriptor.full_name();
         let sent = filled(&descriptor, 0);
-        let same = present.get_message_by_name(name).expect("no message was removed");
+        let same = present.get_message_by_name(name).expect(name);
         let read = DynamicMessage::decode(same, sent.encode_to_vec().as_slice()).expect(name);
         assert_eq!(read.unknown_fields().count(), 0, "{name} has fields that are not understood");
         let answer = read.encode_to_vec();

@@ -231,7 +231,7 @@ impl HttpApi {
             client,
             audience: Audience::Role(caller.role()),
             place,
-            retries_run_again: caller.retries_run_again,
+            retries_run_again: false,
         })
     }
 }

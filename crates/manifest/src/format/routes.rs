@@ -223,3 +223,24 @@ fn pairs(route: &v1::ModelRoute) -> String {
 pub fn routes(routes: &BTreeMap<String, v1::ModelRoute>) -> String {
     routes.iter().map(|(name, route)| format!("\n  {name}:{}", pairs(route))).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_keeps_an_unstated_choice_of_fallbacks() {
+        let old = v1::ModelRoute { refusals_skip_fallbacks: true, ..Default::default() };
+        let present = [("main".into(), old)].into();
+        for (stated, skips) in [
+            (r#"{"main": {"api": "openai"}}"#, true),
+            (r#"{"main": {"api": "openai", "refusals_skip_fallbacks": false}}"#, false),
+            (r#"{"main": {"api": "http"}}"#, false),
+            (r#"{"other": {"api": "openai"}}"#, false),
+            (r#"{"other": {"api": "openai", "refusals_skip_fallbacks": true}}"#, true),
+        ] {
+            let routes = replacing(serde_json::from_str(stated).unwrap(), &present);
+            assert_eq!(routes.values().any(|it| it.refusals_skip_fallbacks), skips, "{stated}");
+        }
+    }
+}

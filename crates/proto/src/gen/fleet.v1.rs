@@ -1007,8 +1007,7 @@ impl Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ChatRepeats {
-    /// A request follows its fleet. A fleet repeats only the chats of the HTTP listener, and none
-    /// while the cluster has the setting `chats_run_once`.
+    /// A request follows its fleet. A fleet repeats only the chats of the HTTP listener.
     Unspecified = 0,
     /// No turn runs twice. The caller gets the reason REPLY_LOST.
     Never = 1,
@@ -6725,7 +6724,7 @@ pub struct TailAgentLogsRequest {
     /// If true, the agent's node replaces the agent's secrets with "\*\*\*", so that a message can quote
     /// the lines. The node sends no lines while it lacks the secrets, as it does for a stopped agent.
     ///
-    /// Cannot be combined with `follow`. Nodes before 0.6.0 mask nothing. Default: false.
+    /// Cannot be combined with `follow`. Default: false.
     #[prost(bool, tag = "4")]
     pub mask_secrets: bool,
 }
@@ -12263,7 +12262,7 @@ pub struct PlanNodeLossResponse {
     /// agents on the other nodes stop too when their node's lease expires.
     #[prost(bool, tag = "3")]
     pub majority_lost: bool,
-    /// Says whether the machine may shut down in order now. Leaders before 0.6.0 do not set this.
+    /// Says whether the machine may shut down in order now.
     #[prost(message, optional, tag = "4")]
     pub shutdown: ::core::option::Option<ShutdownCheck>,
 }
@@ -13877,16 +13876,13 @@ pub struct Task {
     /// The agent's reply, or its words about a failed attempt: at most 64 KiB. Lists lack this field.
     #[prost(string, tag = "8")]
     pub result: ::prost::alloc::string::String,
-    /// True if `result` is only a beginning of the reply, or empty. Without `result_as_text`, also
-    /// true if `result` is inexact. GetTaskResult has the whole and exact reply.
+    /// True if `result` is only a beginning of the reply, is empty, or is inexact. GetTaskResult has
+    /// the whole and exact reply.
     #[prost(bool, tag = "9")]
     pub result_cut: bool,
     /// True if U+FFFD in `result` may stand for bytes that are not UTF-8.
     #[prost(bool, tag = "700")]
     pub result_inexact: bool,
-    /// The cluster's setting Compatibility.results_as_text. Lists lack this field.
-    #[prost(bool, tag = "701")]
-    pub result_as_text: bool,
     /// True if the task has succeeded and another node has the agent's files from that moment.
     #[prost(bool, tag = "10")]
     pub copied: bool,
@@ -16563,29 +16559,28 @@ pub struct ConnectionStart {
     /// the outside, and refuses other paths with PATH_NOT_PUBLIC. `port_offset` must be 0.
     ///
     /// With the prefix "ws:", as in "ws:/live", the node looks the path up in `public_sockets` instead.
-    /// Nodes of release 0.6.0 refuse every such path.
     #[prost(string, tag = "3")]
     pub public_path: ::prost::alloc::string::String,
     /// If true, an agent that has not passed its probe since its start is refused with AGENT_AWAY,
-    /// even if it listens already. Nodes of release 0.4.0 ignore the field.
+    /// even if it listens already.
     #[prost(bool, tag = "840")]
     pub refuse_starting: bool,
     /// If true, `public_path` is refused with PATH_NOT_PUBLIC unless the agent is a bot with the
-    /// channel "web". Nodes of release 0.6.0 ignore the field.
+    /// channel "web".
     #[prost(bool, tag = "841")]
     pub needs_web_chat: bool,
     /// Set by a node that carries a connection of a route with API_TCP. Default: unset.
     ///
     /// An empty `data` then ends one direction, and the call ends after both directions. Requests that
-    /// end earlier break the connection. Nodes of release 0.6.0 ignore the field.
+    /// end earlier break the connection.
     #[prost(message, optional, tag = "842")]
     pub tcp_route: ::core::option::Option<TcpRouting>,
     /// If true, the connection carries one HTTP request and then ends. A planned stop of the agent waits
-    /// for that end. Nodes of release 0.6.0 ignore the field.
+    /// for that end.
     #[prost(bool, tag = "860")]
     pub carries_one_request: bool,
     /// If true, the connection neither starts an agent with IDLE_STOP nor keeps it from resting. An
-    /// agent at rest is refused with AGENT_RESTING. Nodes of release 0.6.0 ignore the field.
+    /// agent at rest is refused with AGENT_RESTING.
     #[prost(bool, tag = "861")]
     pub only_if_running: bool,
 }
@@ -16852,7 +16847,7 @@ pub struct SendMessageRequest {
     #[prost(message, optional, tag = "71")]
     pub attempt: ::core::option::Option<MessageAttempt>,
     /// If true, the stream also has the events of the turn, as far as the agent's runtime tells them.
-    /// Nodes of release 0.6.0 ignore the field. Default: false.
+    /// Default: false.
     #[prost(bool, tag = "72")]
     pub accepts_events: bool,
 }
@@ -19157,9 +19152,9 @@ pub struct UpdateAgentRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version, and
-    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
+    /// Version of the API that the client knows; 14 for these files. With 13, the later fields keep
+    /// their values. Versions 1 to 12 are refused. With 0 and without a mask, the call fails with
+    /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -19189,8 +19184,8 @@ pub struct UpdateAgentResponse {
     /// Earlier changes of the agent's definition that are still unfinished after this call.
     #[prost(message, repeated, tag = "91")]
     pub unfinished: ::prost::alloc::vec::Vec<Change>,
-    /// Paths of the unset fields that have kept their values, because the client may not know them.
-    /// State `api_version` to clear them.
+    /// Paths of the unset fields that have kept their values, because they are later than the
+    /// stated `api_version`.
     #[prost(string, repeated, tag = "1200")]
     pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -19230,9 +19225,9 @@ pub struct UpdateFleetRequest {
     /// cluster's value.
     #[prost(uint32, tag = "90")]
     pub trial_seconds: u32,
-    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version, and
-    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
+    /// Version of the API that the client knows; 14 for these files. With 13, the later fields keep
+    /// their values. Versions 1 to 12 are refused. With 0 and without a mask, the call fails with
+    /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -19262,8 +19257,8 @@ pub struct UpdateFleetResponse {
     /// Earlier changes of the fleet's definition that are still unfinished after this call.
     #[prost(message, repeated, tag = "91")]
     pub unfinished: ::prost::alloc::vec::Vec<Change>,
-    /// Paths of the unset fields that have kept their values, because the client may not know them.
-    /// State `api_version` to clear them.
+    /// Paths of the unset fields that have kept their values, because they are later than the
+    /// stated `api_version`.
     #[prost(string, repeated, tag = "1200")]
     pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -19304,11 +19299,13 @@ pub struct UpdateFleetAndAgentsRequest {
     pub trial_seconds: u32,
     /// Fields of `fleet` to change, as in UpdateFleetRequest. Empty for all fields, so that a field
     /// that `fleet` lacks is cleared. The mask "name" leaves the fleet as it is.
+    ///
+    /// Only the mask "\*" covers `agents`, too. With other masks, they count as having no mask.
     #[prost(message, optional, tag = "91")]
     pub fleet_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version, and
-    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
+    /// Version of the API that the client knows; 14 for these files. With 13, the later fields keep
+    /// their values. Versions 1 to 12 are refused. With 0 and without a mask, the call fails with
+    /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -19342,8 +19339,8 @@ pub struct UpdateFleetAndAgentsResponse {
     /// One sentence for each part of a runtime's tuning that the named agents would lack.
     #[prost(string, repeated, tag = "340")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Paths of the unset fields that have kept their values, because the client may not know them.
-    /// State `api_version` to clear them.
+    /// Paths of the unset fields that have kept their values, because they are later than the
+    /// stated `api_version`.
     #[prost(string, repeated, tag = "1200")]
     pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -20685,9 +20682,9 @@ pub struct SetScheduleRequest {
     /// Idempotency key.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
-    /// Version of the API that the client knows; 13 for these files. Fields of later versions keep
-    /// their values. With 0, the newest field that the request sets or names gives the version, and
-    /// the call fails with UPDATE_AMBIGUOUS if the client may have cleared a later field.
+    /// Version of the API that the client knows; 14 for these files. With 13, the later fields keep
+    /// their values. Versions 1 to 12 are refused. With 0, the call fails with
+    /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
 }
@@ -20717,12 +20714,11 @@ pub struct SetScheduleResponse {
     /// Ways in which the cron line differs from crontab, or from its apparent meaning.
     #[prost(string, repeated, tag = "75")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Most attempts of each task that may fail. 0 from a server of release 0.3.0, which ignores
-    /// `attempts_max` and `attempt_timeout`.
+    /// Most attempts of each task that may fail.
     #[prost(uint32, tag = "76")]
     pub attempts_max: u32,
-    /// Paths of the unset fields that have kept their values, because the client may not know them.
-    /// State `api_version` to clear them.
+    /// Paths of the unset fields that have kept their values, because they are later than the
+    /// stated `api_version`.
     #[prost(string, repeated, tag = "1200")]
     pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -21528,8 +21524,7 @@ pub mod schedule_service_server {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct GetClusterStatusRequest {
-    /// True to get the hints that came after release 0.4.0, too. Clients up to that release would take
-    /// them for faults.
+    /// Ignored: the status always has all hints. A leader of 0.7.0 lists them all only if this is true.
     #[prost(bool, tag = "1")]
     pub all_hints: bool,
 }
@@ -21768,123 +21763,6 @@ impl ::prost::Name for PlacementPolicy {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.PlacementPolicy".into()
-    }
-}
-/// Request for ClusterService.SeparateFleets.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(prost_path = "crate::map_values")]
-pub struct SeparateFleetsRequest {
-    /// If true, the call ends the separation.
-    #[prost(bool, tag = "1")]
-    pub off: bool,
-    /// Idempotency key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for SeparateFleetsRequest {
-    const NAME: &'static str = "SeparateFleetsRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SeparateFleetsRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SeparateFleetsRequest".into()
-    }
-}
-/// Response of ClusterService.SeparateFleets.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(prost_path = "crate::map_values")]
-pub struct SeparateFleetsResponse {}
-impl ::prost::Name for SeparateFleetsResponse {
-    const NAME: &'static str = "SeparateFleetsResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SeparateFleetsResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SeparateFleetsResponse".into()
-    }
-}
-/// Behaviours of release 0.3.0 that release 0.4.0 reversed. All are on after an upgrade from 0.3.0
-/// or earlier, and off in other clusters.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(prost_path = "crate::map_values")]
-pub struct Compatibility {
-    /// An interrupted chat fails and does not run again, unless its fleet or request chooses.
-    #[prost(bool, optional, tag = "1")]
-    pub chats_run_once: ::core::option::Option<bool>,
-    /// The command line prints results as lines of text, and a replaced byte does not count as cut.
-    #[prost(bool, optional, tag = "2")]
-    pub results_as_text: ::core::option::Option<bool>,
-    /// A resting agent may have its memory limit once more in swap, and gets no default limit.
-    #[prost(bool, optional, tag = "3")]
-    pub swap_beside_limit: ::core::option::Option<bool>,
-    /// A command line that states no version counts as release 0.3.0 or earlier, and not as 0.4.0.
-    #[prost(bool, optional, tag = "4")]
-    pub cautious_updates: ::core::option::Option<bool>,
-    /// An update that states no version counts as 0.4.0, so it clears the fields of that release.
-    #[prost(bool, optional, tag = "5")]
-    pub updates_clear_fields: ::core::option::Option<bool>,
-    /// The sender of a stored webhook gets a running agent's error, and nothing is stored.
-    #[prost(bool, optional, tag = "6")]
-    pub webhooks_pass_errors: ::core::option::Option<bool>,
-    /// The retry of a failed chat runs a new turn at once.
-    #[prost(bool, optional, tag = "7")]
-    pub retries_run_again: ::core::option::Option<bool>,
-    /// A request that a provider refuses as invalid goes to no fallback.
-    #[prost(bool, optional, tag = "8")]
-    pub refusals_skip_fallbacks: ::core::option::Option<bool>,
-    /// Failed chats neither hold a change up nor put it back, and fail no apply.
-    #[prost(bool, optional, tag = "9")]
-    pub trials_ignore_chats: ::core::option::Option<bool>,
-}
-impl ::prost::Name for Compatibility {
-    const NAME: &'static str = "Compatibility";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.Compatibility".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.Compatibility".into()
-    }
-}
-/// Request for ClusterService.SetCompatibility.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(prost_path = "crate::map_values")]
-pub struct SetCompatibilityRequest {
-    /// The settings to change. Absent settings keep their values.
-    #[prost(message, optional, tag = "1")]
-    pub compatibility: ::core::option::Option<Compatibility>,
-    /// Idempotency key.
-    #[prost(string, tag = "2")]
-    pub request_id: ::prost::alloc::string::String,
-}
-impl ::prost::Name for SetCompatibilityRequest {
-    const NAME: &'static str = "SetCompatibilityRequest";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SetCompatibilityRequest".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SetCompatibilityRequest".into()
-    }
-}
-/// Response of ClusterService.SetCompatibility.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-#[prost(prost_path = "crate::map_values")]
-pub struct SetCompatibilityResponse {
-    /// All settings after the call.
-    #[prost(message, optional, tag = "1")]
-    pub compatibility: ::core::option::Option<Compatibility>,
-}
-impl ::prost::Name for SetCompatibilityResponse {
-    const NAME: &'static str = "SetCompatibilityResponse";
-    const PACKAGE: &'static str = "fleet.v1";
-    fn full_name() -> ::prost::alloc::string::String {
-        "fleet.v1.SetCompatibilityResponse".into()
-    }
-    fn type_url() -> ::prost::alloc::string::String {
-        "/fleet.v1.SetCompatibilityResponse".into()
     }
 }
 /// Request for ClusterService.PlanRebalance.
@@ -22143,9 +22021,6 @@ pub struct ClusterStatus {
     /// The 50 schedules with the nearest times, without their texts. Paused schedules come last.
     #[prost(message, repeated, tag = "232")]
     pub next_schedules: ::prost::alloc::vec::Vec<Schedule>,
-    /// The behaviours of release 0.3.0 that the cluster keeps.
-    #[prost(message, optional, tag = "700")]
-    pub compatibility: ::core::option::Option<Compatibility>,
     /// Up to 20 moves that are due and have not begun. They are no problems.
     #[prost(message, repeated, tag = "1320")]
     pub waiting_moves: ::prost::alloc::vec::Vec<WaitingMove>,
@@ -22665,61 +22540,6 @@ pub mod cluster_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Keeps the listeners of each fleet from the agents of other fleets on the same node, and lets
-        /// agents bind only their own ports. New clusters begin this way. Needs the role admin.
-        ///
-        /// Nodes follow within seconds, and restart no agent.
-        pub async fn separate_fleets(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SeparateFleetsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SeparateFleetsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.ClusterService/SeparateFleets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.ClusterService", "SeparateFleets"));
-            let req = req.map(crate::codec::AnyMessage::new);
-            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
-        }
-        /// Chooses between the behaviours of releases 0.3.0 and 0.4.0. Needs the role admin.
-        pub async fn set_compatibility(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetCompatibilityRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCompatibilityResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.v1.ClusterService/SetCompatibility",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("fleet.v1.ClusterService", "SetCompatibility"));
-            let req = req.map(crate::codec::AnyMessage::new);
-            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
-        }
         /// Returns the moves that a rebalance would make, without moving any agent.
         pub async fn plan_rebalance(
             &mut self,
@@ -22831,25 +22651,6 @@ pub mod cluster_service_server {
             request: tonic::Request<super::SetPlacementPolicyRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetPlacementPolicyResponse>,
-            tonic::Status,
-        >;
-        /// Keeps the listeners of each fleet from the agents of other fleets on the same node, and lets
-        /// agents bind only their own ports. New clusters begin this way. Needs the role admin.
-        ///
-        /// Nodes follow within seconds, and restart no agent.
-        async fn separate_fleets(
-            &self,
-            request: tonic::Request<super::SeparateFleetsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SeparateFleetsResponse>,
-            tonic::Status,
-        >;
-        /// Chooses between the behaviours of releases 0.3.0 and 0.4.0. Needs the role admin.
-        async fn set_compatibility(
-            &self,
-            request: tonic::Request<super::SetCompatibilityRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCompatibilityResponse>,
             tonic::Status,
         >;
         /// Returns the moves that a rebalance would make, without moving any agent.
@@ -23159,98 +22960,6 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetPlacementPolicySvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.ClusterService/SeparateFleets" => {
-                    #[allow(non_camel_case_types)]
-                    struct SeparateFleetsSvc<T: ClusterService>(pub Arc<T>);
-                    impl<
-                        T: ClusterService,
-                    > tonic::server::UnaryService<super::SeparateFleetsRequest>
-                    for SeparateFleetsSvc<T> {
-                        type Response = super::SeparateFleetsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SeparateFleetsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ClusterService>::separate_fleets(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SeparateFleetsSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.v1.ClusterService/SetCompatibility" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetCompatibilitySvc<T: ClusterService>(pub Arc<T>);
-                    impl<
-                        T: ClusterService,
-                    > tonic::server::UnaryService<super::SetCompatibilityRequest>
-                    for SetCompatibilitySvc<T> {
-                        type Response = super::SetCompatibilityResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetCompatibilityRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ClusterService>::set_compatibility(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetCompatibilitySvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -26971,16 +26680,13 @@ pub struct GetCallerResponse {
     /// The caller's grant. Absent for the holder of a certificate.
     #[prost(message, optional, tag = "3")]
     pub grant: ::core::option::Option<Grant>,
-    /// Newest version of the apply rules that the leader knows; 0 before version 10. A leader ignores
-    /// the fields of later versions, such as `AgentSpec.stored_paths` of version 10.
+    /// Newest version of the apply rules that the leader knows. A leader ignores the fields of later
+    /// versions, such as `Fleet.trials_ignore_chats` of version 14.
     #[prost(uint32, tag = "270")]
     pub leader_rules: u32,
-    /// Names of the methods that the caller may call, such as "SendMessage". Empty before version 10.
+    /// Names of the methods that the caller may call, such as "SendMessage".
     #[prost(string, repeated, tag = "4")]
     pub methods: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The cluster's setting of that name, which the HTTP entry of a worker needs.
-    #[prost(bool, tag = "1200")]
-    pub retries_run_again: bool,
 }
 impl ::prost::Name for GetCallerResponse {
     const NAME: &'static str = "GetCallerResponse";
@@ -33618,7 +33324,7 @@ pub struct WaitForAgentsRequest {
     #[prost(bool, tag = "11")]
     pub ignore_logins: bool,
     /// If true, the call fails for a ready agent whose condition says that it does not serve. Only a
-    /// channel that awaits its link fails no agent without `bot`. With the cluster's setting
+    /// channel that awaits its link fails no agent without `bot`. In a fleet with
     /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING.
     #[prost(bool, tag = "12")]
     pub must_serve: bool,
@@ -35247,12 +34953,8 @@ crate::codec::messages_of_calls!(
     SearchKnowledgeResponse,
     SendMessageRequest,
     SendMessageResponse,
-    SeparateFleetsRequest,
-    SeparateFleetsResponse,
     SetBackupTargetRequest,
     SetBackupTargetResponse,
-    SetCompatibilityRequest,
-    SetCompatibilityResponse,
     SetDomainRequest,
     SetDomainResponse,
     SetLoginProviderRequest,

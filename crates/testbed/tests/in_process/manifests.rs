@@ -276,3 +276,28 @@ fn a_manifest_beyond_the_limits_is_refused_before_any_step() {
         assert!(audit(bed).await.is_empty());
     });
 }
+
+#[test]
+fn a_manifest_keeps_the_keys_that_an_upgrade_may_have_set() {
+    run(async |bed| {
+        let user = User::admin(bed);
+        let manifest = |of_fleet: &str, of_route: &str| {
+            let route = format!("api: openai, url: 'http://provider.invalid', {of_route}");
+            format!("fleets: {{f: {{models: {{m: {{{route}}}}}, {of_fleet}}}}}")
+        };
+        let keys = ["chat_repeats: never", "trials_ignore_chats: true"].join(", ");
+        user.apply(&manifest(&keys, "refusals_skip_fallbacks: true")).await.unwrap();
+        assert_eq!(user.apply(&manifest("", "")).await.unwrap(), "");
+        let exported = user.export(false).await;
+        for key in keys.split(", ").chain(["refusals_skip_fallbacks: true"]) {
+            assert!(exported.contains(key), "{key}: {exported}");
+        }
+        for (of_fleet, of_route, key) in [
+            ("trials_ignore_chats: false", "", "trials_ignore_chats"),
+            ("", "refusals_skip_fallbacks: false", "refusals_skip_fallbacks"),
+        ] {
+            assert_eq!(user.apply(&manifest(of_fleet, of_route)).await.unwrap(), "UpdateFleet f");
+            assert!(!user.export(false).await.contains(key), "{key} stays");
+        }
+    });
+}

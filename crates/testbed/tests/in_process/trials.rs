@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 use crate::{
     condition::wait_for,
     http_api::{chat, program},
-    old_clients::choose,
     pipelines::{apply, file, refusal},
 };
 
@@ -60,8 +59,9 @@ fn new_failures_put_a_change_back_soon() {
             wait_for(bed, "f/a", Reason::Serving).await;
             chat(&app, "f/a", "again", json!({})).await.json(200);
         }
-        choose(bed, v1::Compatibility { trials_ignore_chats: Some(true), ..Default::default() })
-            .await;
+        // The later applies lack the key, which keeps its value.
+        let manifest: String = "fleets: {f: {trials_ignore_chats: true}}".into();
+        apply(bed, v1::ApplyManifestRequest { manifest, ..Default::default() }).await.unwrap();
         assert_eq!(refusal_under_chats(bed, &app, 6, 2).await, "");
         // The failed chats fail no later apply either.
         wait_for(bed, "f/a", Reason::MessagesFailing).await;

@@ -62,7 +62,7 @@ fn survivors(fleet: &Fleet) -> String {
 }
 
 /// Sends a fleet by one of the two calls, and returns the paths of the kept fields.
-async fn send_fleet(
+pub async fn send_fleet(
     bed: &Testbed,
     with_agents: bool,
     fleet: Fleet,

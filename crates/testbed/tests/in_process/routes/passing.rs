@@ -236,7 +236,7 @@ fn a_new_root_of_the_machine_needs_no_restart() {
 }
 
 #[test]
-fn the_cluster_chooses_whether_a_refused_prompt_goes_to_a_fallback() {
+fn a_route_chooses_whether_a_refused_prompt_goes_to_a_fallback() {
     run(async |bed| {
         let server = fleet_testbed::http::Server::start(|request| {
             let status: u16 = if request.body().contains("lenient") { 200 } else { 400 };
@@ -249,16 +249,13 @@ fn the_cluster_chooses_whether_a_refused_prompt_goes_to_a_fallback() {
             fallback: vec!["main/lenient".into()],
             ..Default::default()
         };
-        let agent = agent_with(bed, &[("main", route)]).await;
+        let agent = agent_with(bed, &[("main", route.clone())]).await;
         assert_eq!(ask(&agent).await.status, 200);
-        crate::old_clients::choose(
-            bed,
-            fleet_proto::v1::Compatibility {
-                refusals_skip_fallbacks: Some(true),
-                ..Default::default()
-            },
-        )
-        .await;
+        let models =
+            [("main".into(), ModelRoute { refusals_skip_fallbacks: true, ..route })].into();
+        let fleet =
+            fleet_proto::v1::Fleet { name: "fleets/f".into(), models, ..Default::default() };
+        crate::updates::send_fleet(bed, false, fleet, "models", 0).await.unwrap();
         pass(120).await;
         assert_eq!(ask(&agent).await.status, 400);
     });
