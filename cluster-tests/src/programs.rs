@@ -11,7 +11,7 @@ use crate::{Cluster, report};
 
 /// The programs of a node.
 const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
-/// The program that runs command-line agents, which early releases lack.
+/// The program that runs command-line agents.
 const RUNNER: &str = "fleet-runner";
 /// The programs that agents run, and that lie side by side.
 const OF_AGENTS: [&str; 2] = [RUNNER, "fleet-knowledge"];
@@ -93,8 +93,7 @@ impl Cluster {
     pub fn install(&mut self, number: u32, binary: &Path) {
         let folder = self.folder(number, "bin");
         fs::create_dir_all(&folder).unwrap();
-        let later = OF_AGENTS.into_iter().filter(|it| binary.with_file_name(it).exists());
-        for program in PROGRAMS.into_iter().chain(later) {
+        for program in PROGRAMS.into_iter().chain(OF_AGENTS) {
             let new = folder.join(program).with_extension("new");
             fs::copy(binary.with_file_name(program), &new).unwrap();
             fs::rename(new, folder.join(program)).unwrap();

@@ -6,9 +6,9 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use cluster_tests::{CALM, Cluster, binary, checkout, release, until};
+use cluster_tests::{CALM, Cluster, checkout, until};
 
-use crate::{models::shell, upgrade::FOURTH_RELEASE};
+use crate::models::shell;
 
 const CLIENT: &str = include_str!("../agents/internet/client.py");
 
@@ -217,28 +217,4 @@ fn a_paused_daemon_passes_nothing_on_after_the_lease() {
 #[test]
 fn mutant_a_proxy_that_ignores_the_lease_is_noticed() {
     assert!(passes_late(Some("killed-is-not-silent")));
-}
-
-#[test]
-fn slow_a_worker_of_the_fourth_release_runs_no_agent_with_a_list() {
-    let mut cluster = crate::secrets::with_worker();
-    cluster.ok(&["node", "uncordon", "n1"]);
-    let restart = |cluster: &mut Cluster, program: PathBuf| {
-        cluster.end(2, "TERM");
-        cluster.set_program(2, &program);
-        cluster.start(2);
-    };
-    cluster.ok(&["fleet", "create", "f", "--allow-host", "a.test"]);
-    restart(&mut cluster, release(FOURTH_RELEASE));
-    let manifest = "fleets: {f: {agents: {planned: {runtime: exec, command: [sleep, infinity]}}}}";
-    let is_refused = |cluster: &Cluster| {
-        let said = cluster.cli_with(&["plan", "-"], manifest);
-        (said.out + &said.err).contains("older version")
-    };
-    until(30, "the refusal", || is_refused(&cluster).then_some(()));
-    restart(&mut cluster, binary());
-    until(30, "the upgrade", || (!is_refused(&cluster)).then_some(()));
-    cluster.create_sleeper("f/a");
-    restart(&mut cluster, release(FOURTH_RELEASE));
-    until(30, "a refused registration", || cluster.log(2).contains("older version").then_some(()));
 }

@@ -1,8 +1,8 @@
-//! Calls add up to a bill, also across an upgrade.
+//! Calls add up to a bill.
 
-use cluster_tests::{CALM, Cluster, SHORT_TRIAL, binary, release, until};
+use cluster_tests::{CALM, Cluster, SHORT_TRIAL, until};
 
-use crate::models::{Provider, URL, assert_answer, bring, call, usage, with_routes};
+use crate::models::{URL, assert_answer, call, usage, with_routes};
 
 fn chat(cluster: &Cluster, model: &str, status: u16) {
     assert_answer(&call(cluster, "f/a", "main/chat/completions", model, false), status, "");
@@ -78,45 +78,4 @@ fn prices_and_budgets_of_a_manifest_are_exact_and_exported() {
     cluster.ok(&["fleet", "update", "f", "--price=main/*,call=1", "--remove-price=main/gpt-4.1*"]);
     let sheet = cluster.ok(&["fleet", "get", "f"]);
     assert!(sheet.contains("main/*,call=1.00") && !sheet.contains("gpt"), "{sheet}");
-}
-
-#[test]
-fn slow_an_upgrade_from_the_third_release_loses_no_usage() {
-    let mut cluster = Cluster::hosts(3).timers(&format!("{SHORT_TRIAL}, usage_pause_ms = 200"));
-    (1..=3).for_each(|host| cluster.install(host, &release("a9bab24")));
-    let mut cluster = cluster.form(3, CALM);
-    let _provider = Provider::start(&cluster);
-    cluster.ok(&["placement", "set", "--rebalance", "false"]);
-    let route = format!("--route=main:api=openai,url={URL}");
-    cluster.ok(&["fleet", "create", "f", &route, "--tokens-per-day=5M"]);
-    cluster.create_sleeper("f/a");
-    let leader = cluster.leader();
-    let hosts = [leader % 3 + 1, leader, (leader + 1) % 3 + 1];
-    bring(&cluster, "f/a", hosts[0]);
-    chat(&cluster, "m", 200);
-    usage(&cluster, 1);
-    assert!(cluster.cli(&["usage", "--month", "2026-01"]).err.contains("older version"));
-    for (host, step) in hosts.into_iter().zip(1..) {
-        assert_ne!(cluster.cli(&["fleet", "update", "f", "--tokens-per-month=1"]).code, 0);
-        cluster.install(host, &binary());
-        assert_eq!(cluster.end(host, "TERM"), Some(0));
-        cluster.start(host);
-        cluster.wait_active(3);
-        for model in ["m", "n"] {
-            until(30, "an answer", || {
-                call(&cluster, "f/a", "main/chat/completions", model, false)
-                    .out
-                    .contains("hello from")
-                    .then_some(())
-            });
-        }
-        usage(&cluster, 1 + 2 * step);
-    }
-    assert_eq!(bill(&cluster, &[]), [",,1,1,", "main,m,3,3,", "main,n,3,3,"]);
-    let budget = cluster.json(&["usage"])["budgets"][0].clone();
-    assert_eq!(budget["tokensPerDay"], "5000000");
-    let update =
-        ["fleet", "update", "f", "--tokens-per-month", budget["tokensToday"].as_str().unwrap()];
-    until(30, "the new rules", || (cluster.cli(&update).code == 0).then_some(()));
-    assert!(cluster.cli(&["status"]).out.contains("BUDGET_SPENT"));
 }

@@ -3,7 +3,7 @@
 
 use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use cluster_tests::{CALM, Cluster, binary, until};
+use cluster_tests::{CALM, Cluster, until};
 
 use crate::backup_target::{assert_fails, burn_and_restore, create, is_stored, memory, remember};
 
@@ -33,10 +33,8 @@ pub fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
 }
 
 /// Returns voters of which the first has 32 MiB for HOMEs, and a worker for all agents.
-///
-/// With `release`, the nodes begin with these programs, and only the first voter is upgraded.
-pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
-    let mut cluster = Cluster::hosts(voters + 1);
+pub fn with_small_voter(voters: u32) -> Cluster {
+    let cluster = Cluster::hosts(voters + 1);
     let mount = ["-t", "tmpfs", "-o", "size=32m,mode=755", "tmpfs"];
     assert!(
         Command::new("mount")
@@ -46,24 +44,13 @@ pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
             .unwrap()
             .success()
     );
-    if let Some(release) = release {
-        (1..=voters + 1).for_each(|host| cluster.set_program(host, release));
-    }
-    // The guards of a release refuse the long leases of `CALM`.
-    let mut cluster = cluster.form(1, if release.is_some() { "default" } else { CALM });
+    let mut cluster = cluster.form(1, CALM);
     for host in 2..=voters {
         assert_eq!(cluster.join(host, &cluster.token(&["--role", "voter"])).code, 0);
         cluster.start(host);
         until(30, "a voter", || cluster.log(host).contains("this node is ready").then_some(()));
     }
     add_worker(&mut cluster, voters + 1);
-    if release.is_some() {
-        cluster.end(1, "TERM");
-        cluster.set_program(1, &binary());
-        cluster.start(1);
-        let is_ready = || cluster.log(1).matches("this node is ready").count() == 2;
-        until(60, "the upgraded voter", || is_ready().then_some(()));
-    }
     for host in 1..=voters {
         cluster.ok(&["node", "drain", &format!("n{host}")]);
     }
@@ -72,8 +59,8 @@ pub fn with_small_voter(voters: u32, release: Option<&Path>) -> Cluster {
 }
 
 /// Backs up 36 MiB through a voter with 32 MiB, and restores one agent. Returns the cluster.
-pub fn back_up_and_restore(release: Option<&Path>) -> Cluster {
-    let cluster = with_small_voter(1, release);
+pub fn back_up_and_restore() -> Cluster {
+    let cluster = with_small_voter(1);
     for (agent, size) in [("f/a", 1), ("f/b", 7), ("f/c", 14), ("f/d", 14)] {
         create(&cluster, agent, &[]);
         shell(
@@ -99,7 +86,7 @@ pub fn back_up_and_restore(release: Option<&Path>) -> Cluster {
 
 #[test]
 fn a_small_voter_backs_up_and_restores_the_homes_of_a_worker() {
-    back_up_and_restore(None);
+    back_up_and_restore();
 }
 
 #[test]

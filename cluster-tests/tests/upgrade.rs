@@ -6,17 +6,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cluster_tests::{Cluster, Said, binary, host_of, oracle, release, until};
+use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
-/// Commit of the last release. Only slow tests may use another release.
+/// Commit of the last release.
 pub const LAST_RELEASE: &str = "2d8ede4";
 /// Version of the apply rules of the last release.
-const LAST_RULES: u32 = 12;
-/// Commit of the last release without allowed hosts, and without a CA for backups.
-pub const FOURTH_RELEASE: &str = "fc3ad30";
+const LAST_RULES: u32 = 13;
 /// Number of nodes. Three of them vote, and the last one is a worker.
-pub const NODES: u32 = 4;
+const NODES: u32 = 4;
 
 /// Creates an agent of each class on each node, with a secret and with its name in its HOME.
 fn create_agents(cluster: &Cluster) -> Vec<String> {
@@ -44,7 +42,7 @@ pub fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
 }
 
 /// Returns the process and the generation of each agent, once all agents are ready.
-pub fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
+fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
     let process = |name: &String| {
         // A new leader has no reports for a moment, so one answer must have both facts.
         let agent =
@@ -56,7 +54,7 @@ pub fn processes(cluster: &Cluster, agents: &[String]) -> Vec<(Value, Value)> {
 
 /// Installs programs on a node as `scripts/install` does, and waits until the node reports
 /// `version`.
-pub fn install(cluster: &mut Cluster, host: u32, programs: &Path, version: &str) {
+fn install(cluster: &mut Cluster, host: u32, programs: &Path, version: &str) {
     cluster.install(host, programs);
     cluster.signal_guards(host, "HUP");
     assert_eq!(cluster.end(host, "TERM"), Some(0));
@@ -70,7 +68,7 @@ pub fn install(cluster: &mut Cluster, host: u32, programs: &Path, version: &str)
 
 /// Checks that old and new nodes work together. A new agent visits every node with its HOME, and
 /// commands reach the agent through every node.
-pub fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
+fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
     cluster.create_sleeper(agent);
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("luggage"), "packed").unwrap();
@@ -130,28 +128,13 @@ fn lose_voter(cluster: &Cluster, host: u32, agents: &[String]) {
     assert_eq!(processes(cluster, &sound), before, "after the loss of n{host}");
 }
 
-/// Applies a fleet whose file must be stored compressed, which releases up to 0.6.0 cannot read.
-fn apply_large_file(cluster: &Cluster) -> Said {
-    let file: PathBuf = cluster.shared().join("large");
-    fs::write(&file, vec![0; 2 << 20]).unwrap();
-    let fleet = format!("{{files: {{a: {{from: {file:?}}}}}, agents: {{}}}}");
-    cluster.cli_with(&["apply", "-"], &format!("fleets: {{large: {fleet}}}"))
-}
-
-/// Upgrades a cluster of the release `commit`, which must be 0.4.0 or later.
-pub fn upgrade_from(commit: &str) {
-    let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
-    let mut upgrade = Upgrade::begin(hosts, commit);
-    upgrade.lose_leaders_of_both_releases();
-    let refused = apply_large_file(&upgrade.cluster);
-    assert!(refused.code != 0 && refused.err.contains("upgrade"), "{refused:?}");
-    upgrade.upgrade_old_nodes();
-    upgrade.finish();
-}
-
 #[test]
 fn a_running_cluster_is_upgraded_node_by_node() {
-    upgrade_from(LAST_RELEASE);
+    let hosts = Cluster::hosts(NODES).timers("change_trial_ms = 500");
+    let mut upgrade = Upgrade::begin(hosts);
+    upgrade.lose_leaders_of_both_releases();
+    upgrade.upgrade_old_nodes();
+    upgrade.finish();
 }
 
 /// Lets a host join through a voter, and checks that the host has got the state as a snapshot.
@@ -230,23 +213,21 @@ fn voters_of_both_releases_send_each_other_snapshots() {
     assert_leads_with(&mut cluster, 4, &[2, 3, 4], &["early", "late"]);
 }
 
-/// A running cluster on its way from a release to the present build.
-pub struct Upgrade {
-    pub cluster: Cluster,
-    pub agents: Vec<String>,
+/// A running cluster on its way from the last release to the present build.
+struct Upgrade {
+    cluster: Cluster,
+    agents: Vec<String>,
     old_program: PathBuf,
     old_version: String,
     new_version: String,
-    /// True if this build has later apply rules than the release.
-    raises_rules: bool,
     /// The nodes that run the release.
     old_nodes: BTreeSet<u32>,
 }
 
 impl Upgrade {
-    /// Forms a cluster of the release `commit`, with agents on each node.
-    pub fn begin(mut cluster: Cluster, commit: &str) -> Self {
-        let old_program = release(commit);
+    /// Forms a cluster of the last release, with agents on each node.
+    fn begin(mut cluster: Cluster) -> Self {
+        let old_program = release(LAST_RELEASE);
         (1..=NODES).for_each(|host| cluster.install(host, &old_program));
         let cluster = cluster.form(NODES, "default");
         cluster.ok(&["placement", "set", "--rebalance", "false"]);
@@ -255,7 +236,6 @@ impl Upgrade {
             old_program,
             old_version: until(30, "the nodes", || cluster.nodes()).remove(0).version,
             new_version: cluster.ok(&["version"]).trim().replace("fleet-cluster ", ""),
-            raises_rules: commit != LAST_RELEASE || fleet_core::rules::RULES > LAST_RULES,
             old_nodes: (1..=NODES).collect(),
             cluster,
         }
@@ -266,7 +246,7 @@ impl Upgrade {
     }
 
     /// Installs the present build on a node. All agents must keep their processes.
-    pub fn upgrade(&mut self, host: u32) {
+    fn upgrade(&mut self, host: u32) {
         assert!(!self.have_rules_risen(), "the installer could not go back before n{host} is new");
         let before = processes(&self.cluster, &self.agents);
         install(&mut self.cluster, host, &binary(), &self.new_version);
@@ -275,7 +255,7 @@ impl Upgrade {
     }
 
     /// Installs the release again, as an operator may while a voter has the old version.
-    pub fn go_back(&mut self, host: u32) {
+    fn go_back(&mut self, host: u32) {
         let before = processes(&self.cluster, &self.agents);
         install(&mut self.cluster, host, &self.old_program, &self.old_version);
         self.old_nodes.insert(host);
@@ -290,13 +270,12 @@ impl Upgrade {
 
     /// Loses an old leader beside two new voters, and then a new leader beside two old voters, so
     /// that each release fences a leader of the other release.
-    pub fn lose_leaders_of_both_releases(&mut self) {
+    fn lose_leaders_of_both_releases(&mut self) {
         let old_leader = self.cluster.leader();
         let [first, second] = voters_without(old_leader);
         self.upgrade(first);
         self.upgrade(second);
         self.assert_nodes_work_together("f/guest");
-        // A worker of 0.4.0 asks too seldom to keep its lease through several elections in a row.
         self.upgrade(NODES);
         let_lead(&mut self.cluster, old_leader);
         lose_voter(&self.cluster, old_leader, &self.agents);
@@ -308,22 +287,19 @@ impl Upgrade {
         lose_voter(&self.cluster, new_leader, &self.agents);
     }
 
-    /// Upgrades the remaining nodes. The worker comes first, because the last voter raises the rules.
-    pub fn upgrade_old_nodes(&mut self) {
+    /// Upgrades the remaining voters, of which the last one raises the rules.
+    fn upgrade_old_nodes(&mut self) {
         while let Some(&host) = self.old_nodes.last() {
             self.upgrade(host);
-            if host == NODES {
-                self.assert_nodes_work_together("f/traveller");
-            }
         }
         // The entry that raises the rules can reach n1 after the last voter has become active.
         until(30, "the mark of the new rules on n1", || {
-            (self.have_rules_risen() == self.raises_rules).then_some(())
+            (self.have_rules_risen() == (fleet_core::rules::RULES > LAST_RULES)).then_some(())
         });
     }
 
     /// Restarts all agents, cuts the power of a node, and checks that no agent has ever run twice.
-    pub fn finish(self) {
+    fn finish(self) {
         let Self { mut cluster, agents, .. } = self;
         // The old `fleet-init` still runs, and starts the agents with their new secret.
         assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "second").code, 0);

@@ -1,9 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Builds and installs what the tests need. Source common.sh first.
 
-# The release from which tests upgrade, and the earlier releases that slow tests run.
+# The release from which tests upgrade.
 last_release=2d8ede4
-earlier_releases=(2667f8a fc3ad30 a9bab24 61913fe)
 litellm_version=1.108.22
 litellm_of_tests=${CARGO_TARGET_DIR:-$root/target}/litellm-$litellm_version
 export FLEET_OPENCLAW=$openclaw_of_tests FLEET_LITELLM=$litellm_of_tests FLEET_RUNTIMES=$runtimes_of_tests

@@ -2,13 +2,10 @@
 
 use std::fs;
 
-use cluster_tests::{CALM, Cluster, Said, binary, release, until};
+use cluster_tests::{CALM, Cluster, Said, until};
 
 use super::backup_servers::{S3_KEYS, Server, installed, restic_script};
-use crate::{
-    backup_target::{assert_fails, burn_and_restore, create, memory},
-    upgrade::FOURTH_RELEASE,
-};
+use crate::backup_target::{assert_fails, burn_and_restore, create, memory};
 
 const LOCATION: &str = "s3:https://10.87.0.254:9000/backups/shop";
 const CERTIFICATE: &str = "openssl req -x509 -newkey rsa:2048 -nodes";
@@ -205,34 +202,4 @@ fn a_follower_that_could_not_repair_the_target_is_named() {
     until(180, "a warning of the absent voter", || {
         set_target(&cluster, &["--no-wait"]).err.contains("n3 is down").then_some(())
     });
-}
-
-#[test]
-fn backups_go_on_during_an_upgrade_and_a_ca_waits_for_its_end() {
-    let mut hosts = Cluster::hosts(3);
-    let old = release(FOURTH_RELEASE);
-    (1..=3).for_each(|host| hosts.set_program(host, &old));
-    // The guards of a release refuse the long leases of `CALM`.
-    let mut cluster = with_agent(hosts.form(3, "default"));
-    let _server = minio(&cluster, false);
-    (1..=3).for_each(|host| restart_with_roots(&mut cluster, host, "ca.pem"));
-    let ca = file(&cluster, "ca.pem");
-    for host in 1..=3 {
-        cluster.wait_active(3);
-        let set = set_target(&cluster, &[]);
-        assert_eq!(set.code, 0, "{set:?}");
-        if host > 1 {
-            assert_fails(&set_target(&cluster, &["--ca", &ca]), "runs an older version");
-        }
-        cluster.set_program(host, &binary());
-        restart_with_roots(&mut cluster, host, "ca.pem");
-    }
-    until(180, "a target with a CA", || {
-        (set_target(&cluster, &["--ca", &ca]).code == 0).then_some(())
-    });
-    damage_largest_object(&cluster);
-    // A prune may have packed earlier states into that object, and nothing heals them.
-    let listed = repair(&cluster, &["--read-all"]);
-    assert!(listed.lines().nth(1).unwrap().contains("sound"), "{listed}");
-    assert!(!listed.contains("SUSPECT"), "{listed}");
 }

@@ -29,6 +29,5 @@ mod sleeping_bot;
 mod stack;
 mod sticky;
 mod stolen;
-mod upgrade;
 mod webhooks;
 mod witness;

@@ -1,8 +1,6 @@
-//! Voters back up the HOMEs of workers of the last release, and HOMEs that fit only on some voters.
+//! Voters back up HOMEs that fit only on some voters, or on none.
 
 use std::path::Path;
-
-use cluster_tests::release;
 
 use crate::{
     backup_target::{assert_fails, create, memory, remember, restic},
@@ -10,8 +8,8 @@ use crate::{
 };
 
 #[test]
-fn a_worker_of_the_last_release_needs_no_password_and_a_huge_home_fails_alone() {
-    let cluster = back_up_and_restore(Some(&release("a9bab24")));
+fn a_huge_home_fails_alone() {
+    let cluster = back_up_and_restore();
     remember(&cluster, "f/a", "later");
     shell(&cluster, "f/c", "yes | head -c 40M > big");
     let said = cluster.cli(&["backup", "now"]);
@@ -24,7 +22,7 @@ fn a_worker_of_the_last_release_needs_no_password_and_a_huge_home_fails_alone() 
 
 #[test]
 fn another_voter_takes_the_homes_that_do_not_fit() {
-    let cluster = with_small_voter(2, None);
+    let cluster = with_small_voter(2);
     for number in 0..8 {
         create(&cluster, &format!("f/a{number}"), &[]);
         shell(&cluster, &format!("f/a{number}"), "yes | head -c 33M > big");

@@ -128,11 +128,6 @@ impl Options {
     fn is_bad_day(&self) -> bool {
         self.bad_day.is_some()
     }
-
-    /// Returns whether the route has a fallback, which earlier releases would refuse.
-    fn has_fallback(&self) -> bool {
-        self.upgrade_from.is_none()
-    }
 }
 
 /// Runs the faults, prints the figures, and fails if a promise to customers is broken.

@@ -289,8 +289,6 @@ impl<'a> Run<'a> {
         let only: &[Fault] = &args.shop.only;
         let mut kinds: Vec<Fault> =
             if only.is_empty() { Fault::value_variants() } else { only }.to_vec();
-        kinds.retain(|kind| *kind != Fault::Provider || args.shop.has_fallback());
-        ensure!(!kinds.is_empty(), "--only provider: earlier releases have no fallback");
         let mut count: u32 = 0;
         while !args.is_over(count, began) || self.world.record().messages.len() < args.shop.messages
         {

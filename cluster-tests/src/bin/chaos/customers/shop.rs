@@ -187,17 +187,18 @@ fn routes(options: &Options) -> Value {
     let needs_name = options.sick.is_some() || options.is_bad_day();
     let host = if needs_name { OUTSIDE_NAME } else { "10.87.0.254" };
     let mut routes: Value = json!({
-        "main": {"api": "openai", "url": format!("http://{host}:8088/v1")},
+        "main": {
+            "api": "openai",
+            "url": format!("http://{host}:8088/v1"),
+            "fallback": ["spare"],
+            "timeout": "10s",
+        },
         "spare": {"api": "openai", "url": format!("http://{host}:8089/v1")},
     });
     if options.is_bad_day() {
         let url: &str = "http://10.87.0.254:8085/mcp";
         routes["bookings"] =
             json!({"api": "http", "url": url, "allow": ["POST /"], "idempotent": true});
-    }
-    if options.has_fallback() {
-        routes["main"]["fallback"] = json!(["spare"]);
-        routes["main"]["timeout"] = json!("10s");
     }
     routes
 }

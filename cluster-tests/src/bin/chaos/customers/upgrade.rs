@@ -1,7 +1,7 @@
 //! The rolling upgrade of `--upgrade-from`, with the steps of the upgrade guide.
 //!
 //! If `--only` names the power loss, a node of each release loses its power during the upgrade. All
-//! other faults come afterwards, because release 0.3.0 loses messages with a node.
+//! other faults come afterwards.
 
 use std::{
     fs,
