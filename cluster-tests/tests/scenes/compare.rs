@@ -112,7 +112,10 @@ pub fn judge(step: &Step, released: &Seen, built: &Seen, mixed: &Seen) -> Result
         seen.code == correction.code && seen.out.trim().replace('\n', " ") == correction.out
     };
     if correction.ground.is_none() {
-        Err(format!("the correction {:?} lacks its ground: make it a setting", correction.name))
+        Err(format!(
+            "the correction {:?} lacks its ground: name a gain, a danger or a promise",
+            correction.name
+        ))
     } else if differences(step, released, built).is_empty() {
         Err(format!("the correction {:?} is stale: both builds give {built:?}", correction.name))
     } else if !is_corrected(built) {
@@ -137,6 +140,8 @@ fn only_additions_and_true_corrections_pass() {
         ("0 ~ x", "a  ready", "title\na  n1   ready", true),
         ("0 ~ x", "a  ready", "a  not ready", false),
         ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "3", "2", true),
+        ("0 $ x\n  = runs: 0 2\n  ! gain: a guest waits a third less", "3", "2", true),
+        ("0 $ x\n  = runs: 0 2\n  ! gain: better", "3", "2", false),
         ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "3", "1", false),
         ("0 $ x\n  = runs: 0 2\n  ! danger: a guest pays three times", "2", "2", false),
     ] {

@@ -1,6 +1,6 @@
 //! Reads a scene. `docs/internals/testing.md` describes the format.
 
-/// The result that this build gives in place of a wrong result of the last release.
+/// The result that this build gives in place of the result of the last release.
 pub struct Correction {
     /// The first cell of the row in the upgrade guide.
     pub name: String,
@@ -10,20 +10,22 @@ pub struct Correction {
     pub ground: Option<Ground>,
 }
 
-/// The reason why a result of the last release was wrong.
+/// The reason why this build may differ from the last release.
 pub enum Ground {
     /// The result broke these words of that release's manual.
     Manual { page: String, words: String },
     /// The scene names the harm that the result could do.
     Danger,
+    /// The scene names what users gain by the new result.
+    Gain,
 }
 
 fn parse_ground(text: &str) -> Option<Ground> {
     let (page, words) = text.split_once(": ").filter(|it| it.1.split(' ').count() >= 5)?;
-    Some(if page == "danger" {
-        Ground::Danger
-    } else {
-        Ground::Manual { page: page.into(), words: words.into() }
+    Some(match page {
+        "danger" => Ground::Danger,
+        "gain" => Ground::Gain,
+        _ => Ground::Manual { page: page.into(), words: words.into() },
     })
 }
 
