@@ -1,8 +1,9 @@
-// Stands in for the services that the stored clusters of releases 0.5.0 and 0.6.0 call.
+// Stands in for the services that the stored clusters of releases 0.5.0 to 0.7.0 call.
 //
 // The model repeats each word like TEA11 that its prompt has, and calls a tool for the words of `CALLS`.
 // GET /write?from=ID&text=TEXT sends the bot a message on Telegram, and /slack does so on Slack. /texts lists the bot's
-// replies on all channels, and the notifications. The plain API answers with the credentials that it got.
+// replies on all channels, the notifications, the calls of the shop, and the embedded texts. The plain API answers with the
+// credentials that it got, and the provider below /picky refuses each request.
 import { createHmac } from "node:crypto";
 import { createServer } from "node:http";
 
@@ -44,7 +45,8 @@ const SERVICES = {
     if (text) texts.push(`${channel}: ${text}`);
     return { ok: true, user_id: "UBOT" };
   },
-  "Bearer shop-key"({ id, method }) {
+  "Bearer shop-key"({ id, method, params }) {
+    if (method === "tools/call") texts.push(`shop: ${JSON.stringify(params.arguments)}`);
     const results = {
       initialize: { protocolVersion: "2025-06-18", capabilities: { tools: {} }, serverInfo: { name: "shop", version: "1" } },
       "tools/list": { tools: [{ name: "book", description: "Book a table.", inputSchema: { type: "object", properties: {} } }] },
@@ -64,6 +66,16 @@ function replyTo(request) {
   return { content: ["new", ...words].join(" ").toLowerCase() };
 }
 
+/** @type {(request: Table) => Table} Returns the vectors with which release 0.7.0 has indexed its knowledge. */
+function embed({ input }) {
+  const data = [input].flat().map((text, index) => {
+    texts.push(`embedded: ${text}`);
+    const topics = [/umbrella|regenschirm/i, /tea/i, /coffee/i].map((it) => Number(it.test(text)));
+    return { index, embedding: [...topics, ...Array(5).fill(0.1)] };
+  });
+  return { data, usage: { prompt_tokens: 1, total_tokens: 1 } };
+}
+
 createServer((request, response) => response.end(atob(request.headers.authorization.split(" ")[1]))).listen(8097, HOST);
 createServer(async (request, response) => {
   const parameters = await readParameters(request);
@@ -73,8 +85,12 @@ createServer(async (request, response) => {
   if (path === "/texts") return response.end(JSON.stringify(texts));
   const { method } = readPath(path);
   if (method) return bot.answer(method, parameters, response);
+  const sendJson = (/** @type {number} */ status, /** @type {Table} */ body) =>
+    response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
+  if (path.startsWith("/picky/")) return sendJson(400, { error: { message: "PICKY1" } });
   const key = request.headers.authorization;
-  if (key in SERVICES) return response.setHeader("content-type", "application/json").end(JSON.stringify(SERVICES[key](parameters)));
+  if (key in SERVICES) return sendJson(200, SERVICES[key](parameters));
+  if (key === "Bearer model-key" && path.endsWith("/embeddings")) return sendJson(200, embed(parameters));
   if (key === "Bearer model-key") return sendReply(parameters, replyTo(parameters), response);
   // Only a notifier calls without a key.
   if (key) return response.writeHead(401).end();

@@ -7,6 +7,10 @@ use cluster_tests::{Cluster, checkout, host_of, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use self::{
+    migration::{ALL_SETTINGS, assert_export_keeps_keys, assert_migrated, assert_separated},
+    new_voter::{NEW_HOST, assert_new_voter_agrees},
+};
 use crate::{
     models::{assert_answer, call, shell},
     overview::{Running, at_switch},
@@ -14,8 +18,13 @@ use crate::{
 
 mod fifth_release;
 mod fourth_release;
+pub mod migration;
+mod new_voter;
+mod seventh_release;
 mod sixth_release;
 
+/// The file beside the stored data that sets the calendar of a daemon back.
+const CLOCK_LIBRARY: &str = "earlier-clock.so";
 /// Fields of an agent that follow from its process, which the power cut ended.
 const OF_THE_PROCESS: [&str; 3] = ["pid", "starts", "stateMessage"];
 
@@ -65,9 +74,9 @@ fn home(cluster: &Cluster, agent: &Value) -> PathBuf {
     cluster.folder(host_of(agent), "fleets").join(home)
 }
 
-/// Returns three hosts that have the stored data on their disks, and have not started yet.
+/// Returns three hosts with the stored data on their disks, and an empty one. None has started.
 fn hosts_with(stored: &TempDir) -> Cluster {
-    let cluster = Cluster::hosts(3);
+    let cluster = Cluster::hosts(NEW_HOST);
     cluster.add_network("10.86.0");
     for number in 1..=3 {
         for folder in ["data", "fleets"] {
@@ -77,6 +86,25 @@ fn hosts_with(stored: &TempDir) -> Cluster {
     }
     fs::copy(stored.path().join("context.json"), cluster.context()).unwrap();
     cluster
+}
+
+/// Restores a backup of three voters from `source`, and starts the node.
+fn restore_on_first_host(cluster: &mut Cluster, source: &[&str], password: &str) {
+    let context = cluster.context();
+    let restore = ["--context", context.to_str().unwrap(), "restore"];
+    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
+    let typed = format!("{password}\nn1\nn2\nn3\ndone\n");
+    let said = cluster.on(1, &[&restore[..], source, &place].concat(), &typed);
+    assert_eq!(said.code, 0, "{said:?}");
+    cluster.start(1);
+    cluster.wait_active(1);
+}
+
+/// Checks the migration and a new voter on data from 0.3.0 or earlier, which has all settings on.
+fn assert_upgrade_ends(cluster: &mut Cluster, stored: &TempDir) {
+    assert_migrated(cluster, stored, ALL_SETTINGS);
+    assert_new_voter_agrees(cluster, stored);
+    assert_export_keeps_keys(cluster, stored, ALL_SETTINGS);
 }
 
 fn assert_same_export(cluster: &Cluster, stored: &TempDir) {
@@ -115,6 +143,7 @@ fn data_of_the_first_version_is_opened_whole() {
     });
     let differs = differences("", &agents, &cluster.json(&["agent", "list"]));
     assert!(differs.is_empty(), "{differs:#?}");
+    assert_upgrade_ends(&mut cluster, &stored);
 
     for agent in agents["agents"].as_array().unwrap() {
         if agent["state"] == "STATE_READY" {
@@ -148,7 +177,9 @@ fn data_of_the_second_version_is_opened_whole() {
     (1..=3).for_each(|number| cluster.start(number));
     cluster.wait_active(3);
     assert_same_export(&cluster, &stored);
+    assert_upgrade_ends(&mut cluster, &stored);
     assert_eq!(key_of(&cluster, "kept/follow"), "second");
+    assert_separated(&cluster, "kept/follow");
     assert_eq!(cluster.agent("kept/stopped")["state"], "STATE_STOPPED");
     cluster.ok(&["agent", "start", "kept/stopped"]);
     for (name, host) in [("follow", 1), ("local", 2), ("exact", 3), ("stopped", 3)] {
@@ -181,21 +212,15 @@ fn an_agent_continues_from_a_copy_of_the_second_version() {
 fn a_backup_of_the_second_version_is_restored() {
     let stored = unpacked(SECOND_RELEASE);
     let mut cluster = Cluster::hosts(1);
-    let code = fs::read_to_string(stored.path().join("recovery-code.txt")).unwrap();
-    let backup = stored.path().join("cluster.backup");
-    let context = cluster.context();
-    let restore = ["--context", context.to_str().unwrap(), "restore", backup.to_str().unwrap()];
-    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
-    let typed = format!("{}\nn1\nn2\nn3\ndone\n", code.trim());
-    let said = cluster.on(1, &[&restore[..], &place].concat(), &typed);
-    assert_eq!(said.code, 0, "{said:?}");
-    cluster.start(1);
-    cluster.wait_active(1);
+    let code = text_of(&stored, "recovery-code.txt");
+    restore_on_first_host(&mut cluster, &[&path_of(&stored, "cluster.backup")], &code);
     assert_same_export(&cluster, &stored);
+    assert_migrated(&cluster, &stored, ALL_SETTINGS);
 
     let create = ["agent", "create", "kept/new", "--runtime", "exec", "--allow-overcommit"];
     cluster.ok(&[&create[..], &["--secret-env", "KEY=key", "--", "sleep", "infinity"]].concat());
     assert_eq!(key_of(&cluster, "kept/new"), "second");
+    assert_separated(&cluster, "kept/new");
 }
 
 #[test]
@@ -205,6 +230,7 @@ fn data_with_lines_of_descent_and_a_purge_is_opened_whole() {
     (1..=3).for_each(|number| cluster.start(number));
     cluster.wait_active(3);
     assert_same_export(&cluster, &stored);
+    assert_upgrade_ends(&mut cluster, &stored);
     assert_eq!(note(&cluster, "kept/moved"), "memory of moved");
 
     let homes = cluster.json(&["agent", "home", "list", "kept/deleted"]);
@@ -237,6 +263,7 @@ fn a_cluster_and_its_homes_are_restored_from_a_repository_of_format_1() {
     cluster.start(1);
     cluster.wait_active(1);
     assert_same_export(&cluster, &stored);
+    assert_migrated(&cluster, &stored, ALL_SETTINGS);
     assert_eq!(note(&cluster, "kept/a"), "memory of a");
     assert_eq!(key_of(&cluster, "kept/a"), "second");
     assert!(cluster.ok(&["change", "history", "kept"]).contains("environment of the fleet"));
@@ -244,6 +271,10 @@ fn a_cluster_and_its_homes_are_restored_from_a_repository_of_format_1() {
 
 /// Data of release 0.3.0, the first release with tasks, model routes, grants and backup targets.
 const THIRD_RELEASE: &str = "data-a9bab24.tar.xz";
+
+fn path_of(stored: &TempDir, file: &str) -> String {
+    stored.path().join(file).to_str().unwrap().to_owned()
+}
 
 fn text_of(stored: &TempDir, file: &str) -> String {
     fs::read_to_string(stored.path().join(file)).unwrap().trim().to_owned()
@@ -258,7 +289,7 @@ fn start_at_stored_time(cluster: &mut Cluster, stored: &TempDir, hosts: &[u32]) 
 fn start_later_by(seconds: i64, cluster: &mut Cluster, stored: &TempDir, hosts: &[u32]) {
     let made_at: i64 = text_of(stored, "made-at.txt").parse().unwrap();
     let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
-    let library = stored.path().join("earlier-clock.so");
+    let library = stored.path().join(CLOCK_LIBRARY);
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", &format!("-DSECONDS_BACK={}", now - made_at - seconds)]);
     compiler.arg(checkout("cluster-tests/fixtures/earlier-clock.c")).arg("-o").arg(&library);
@@ -345,15 +376,6 @@ fn assert_homes_and_secret(cluster: &Cluster) {
     assert_eq!(shell(cluster, "kept/follow", "cat once.md").out.trim(), "own");
 }
 
-fn assert_earlier_behaviours(cluster: &Cluster) {
-    // The cluster takes this command only after the last voter's upgrade.
-    let set = ["compatibility", "set", "--cautious-updates", "false"];
-    until(30, "the end of the upgrade", || (cluster.cli(&set).code == 0).then_some(()));
-    let kept = cluster.json(&["compatibility", "show"]);
-    let keys = ["chatsRunOnce", "resultsAsText", "swapBesideLimit", "cautiousUpdates"];
-    assert_eq!(keys.map(|key| kept[key] == true), [true, true, true, false]);
-}
-
 #[test]
 fn data_of_the_third_version_is_opened_whole() {
     let stored = unpacked(THIRD_RELEASE);
@@ -363,10 +385,10 @@ fn data_of_the_third_version_is_opened_whole() {
     cluster.wait_ready_anywhere("kept/shell", 60);
     assert_records_and_grants(&cluster, &stored);
     assert_same_export(&cluster, &stored);
+    assert_upgrade_ends(&mut cluster, &stored);
     assert_tasks(&cluster, &stored);
     assert_route_and_notifier(&cluster, &stored);
     assert_homes_and_secret(&cluster);
-    assert_earlier_behaviours(&cluster);
     let target = cluster.cli(&["backup", "status"]);
     assert!(target.out.contains("/opt/fleet-cluster/backup-a9bab24"), "{target:?}");
 
@@ -399,19 +421,11 @@ fn backups_of_the_third_version_are_opened() {
     assert_eq!(checked.code, 0, "{checked:?}");
     assert!((checked.out + &checked.err).contains("7 agents, 2 fleets"));
 
-    let repository = stored.path().join("runtimes/backup-a9bab24");
-    let backup = text_of(&stored, "backup-id.txt");
-    let context = cluster.context();
-    let restore = ["--context", context.to_str().unwrap(), "restore"];
-    let source = ["--from", repository.to_str().unwrap(), "--backup", &backup];
-    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
-    let typed = format!("{code}\nn1\nn2\nn3\ndone\n");
-    let said = cluster.on(1, &[&restore[..], &source, &place].concat(), &typed);
-    assert_eq!(said.code, 0, "{said:?}");
-    cluster.start(1);
-    cluster.wait_active(1);
+    let repository = path_of(&stored, "runtimes/backup-a9bab24");
+    let source = ["--from", &repository, "--backup", &text_of(&stored, "backup-id.txt")];
+    restore_on_first_host(&mut cluster, &source, &code);
     assert_same_export(&cluster, &stored);
-    assert_earlier_behaviours(&cluster);
+    assert_migrated(&cluster, &stored, ALL_SETTINGS);
     cluster.ok(&["agent", "start", "kept/stopped"]);
     assert_homes_and_secret(&cluster);
     assert_eq!(shell(&cluster, "kept/follow", "cat version").out.trim(), "in the backup");

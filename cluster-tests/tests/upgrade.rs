@@ -9,6 +9,11 @@ use std::{
 use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
+use self::settings::Settings;
+use crate::entries::open_entry;
+
+mod settings;
+
 /// Commit of the last release.
 pub const LAST_RELEASE: &str = "2d8ede4";
 /// Version of the apply rules of the last release.
@@ -19,7 +24,8 @@ const NODES: u32 = 4;
 /// Creates an agent of each class on each node, with a secret and with its name in its HOME.
 fn create_agents(cluster: &Cluster) -> Vec<String> {
     assert_eq!(cluster.cli_with(&["secret", "set", "f/key"], "first").code, 0);
-    cluster.ok(&["fleet", "create", "f", "--secret", "key"]);
+    let [picky, spare] = settings::routes();
+    cluster.ok(&["fleet", "create", "f", "--secret", "key", &picky, &spare]);
     let [program, stamps] = cluster.stamping();
     let mut agents = Vec::new();
     for class in ["strict", "sticky", "pinned"] {
@@ -217,6 +223,7 @@ fn voters_of_both_releases_send_each_other_snapshots() {
 struct Upgrade {
     cluster: Cluster,
     agents: Vec<String>,
+    settings: Settings,
     old_program: PathBuf,
     old_version: String,
     new_version: String,
@@ -225,14 +232,16 @@ struct Upgrade {
 }
 
 impl Upgrade {
-    /// Forms a cluster of the last release, with agents on each node.
+    /// Forms a cluster of the last release, with agents on each node and with three settings on.
     fn begin(mut cluster: Cluster) -> Self {
         let old_program = release(LAST_RELEASE);
         (1..=NODES).for_each(|host| cluster.install(host, &old_program));
+        open_entry(&cluster);
         let cluster = cluster.form(NODES, "default");
         cluster.ok(&["placement", "set", "--rebalance", "false"]);
         Self {
             agents: create_agents(&cluster),
+            settings: Settings::turn_on(&cluster),
             old_program,
             old_version: until(30, "the nodes", || cluster.nodes()).remove(0).version,
             new_version: cluster.ok(&["version"]).trim().replace("fleet-cluster ", ""),
@@ -278,12 +287,14 @@ impl Upgrade {
         self.assert_nodes_work_together("f/guest");
         self.upgrade(NODES);
         let_lead(&mut self.cluster, old_leader);
+        self.settings.assert_pending(&self.cluster);
         lose_voter(&self.cluster, old_leader, &self.agents);
 
         let new_leader = if self.cluster.leader() == first { first } else { second };
         self.go_back(if new_leader == first { second } else { first });
         let_lead(&mut self.cluster, new_leader);
         self.assert_nodes_work_together("f/visitor");
+        self.settings.assert_pending(&self.cluster);
         lose_voter(&self.cluster, new_leader, &self.agents);
     }
 
@@ -296,6 +307,7 @@ impl Upgrade {
         until(30, "the mark of the new rules on n1", || {
             (self.have_rules_risen() == (fleet_core::rules::RULES > LAST_RULES)).then_some(())
         });
+        self.settings.assert_migrated(&self.cluster);
     }
 
     /// Restarts all agents, cuts the power of a node, and checks that no agent has ever run twice.

@@ -1,7 +1,8 @@
 """The name of the model says how the provider behaves: by_name.py FILE PORT.
 
 Every good answer reports 60 new and 40 cached tokens of input, and 10 tokens of output. The
-provider appends the path and the keys of each call to the file in the first argument.
+provider appends the path and the keys of each call to the file in the first argument. It refuses
+each call below /picky.
 """
 
 import json
@@ -45,6 +46,8 @@ class Provider(Handler):
             counts = [[float(it.count(letter)) for letter in ascii_lowercase] for it in request["input"]]
             data = [{"object": "embedding", "index": at, "embedding": it} for at, it in enumerate(counts)]
             self.whole(200, {"object": "list", "model": model, "data": data, "usage": whole["usage"]})
+        elif self.path.startswith("/picky/"):
+            self.whole(400, {"error": {"message": "the request is invalid"}})
         elif model == "redirect":
             self.whole(307, {}, {"location": "/elsewhere"})
         elif model == "busy":

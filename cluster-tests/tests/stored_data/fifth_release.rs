@@ -10,8 +10,11 @@ use tempfile::TempDir;
 
 use super::{
     assert_same_export, differences,
-    fourth_release::{assert_audit_and_events, json_of, path_of, restore_on_first_host},
-    hosts_with, note, start_at_stored_time, text_of, unpacked,
+    fourth_release::{assert_audit_and_events, json_of, restore_from_repository},
+    hosts_with,
+    migration::{assert_export_keeps_keys, assert_migrated},
+    new_voter::assert_new_voter_agrees,
+    note, path_of, start_at_stored_time, text_of, unpacked,
 };
 use crate::{
     models::shell,
@@ -19,6 +22,7 @@ use crate::{
 };
 
 pub const BOT: &str = "kept/host";
+const SETTINGS: &[&str] = &["chats-run-once", "results-as-text"];
 
 /// Unpacks the archive of a commit, and puts its loose files where the earlier archives have them.
 pub fn stored_by(commit: &str) -> TempDir {
@@ -124,8 +128,10 @@ fn data_is_opened_whole() {
     cluster.wait_active(3);
     assert_same_export(&cluster, &stored);
     assert_audit_and_events(&cluster, &stored);
-    assert_eq!(cluster.ok(&["compatibility", "show"]).matches("true").count(), 2);
+    assert_migrated(&cluster, &stored, SETTINGS);
+    assert_new_voter_agrees(&mut cluster, &stored);
     assert_domain_and_logins(&cluster, &stored);
+    assert_export_keeps_keys(&cluster, &stored, SETTINGS);
     assert_waiting_guests_are_answered(&cluster);
     assert_guests_keep_their_state(&cluster, &stored);
 
@@ -163,7 +169,8 @@ fn the_backup_is_restored() {
     let check = ["backup", "check", &path_of(&stored, "cluster.backup")];
     let checked = cluster.cli_with(&check, &text_of(&stored, "recovery-code.txt"));
     assert_eq!(checked.code, 0, "{checked:?}");
-    restore_on_first_host(&mut cluster, &stored, "runtimes/backup-2667f8a", "recovery-code.txt");
+    restore_from_repository(&mut cluster, &stored, "runtimes/backup-2667f8a", "recovery-code.txt");
+    assert_migrated(&cluster, &stored, SETTINGS);
     assert_eq!(note(&cluster, "kept/server"), "imported");
     services(&cluster, "write?from=11&text=TEA9");
     await_text(&cluster, "skill1 tea11 tea9");

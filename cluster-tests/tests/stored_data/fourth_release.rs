@@ -7,8 +7,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
-    assert_same_export, differences, hosts_with, note, start_at_stored_time, start_provider,
-    text_of, unpacked,
+    assert_same_export, differences, hosts_with,
+    migration::{assert_export_keeps_keys, assert_migrated},
+    new_voter::assert_new_voter_agrees,
+    note, path_of, restore_on_first_host, start_at_stored_time, start_provider, text_of, unpacked,
 };
 use crate::{
     models::{assert_answer, call, shell},
@@ -16,10 +18,13 @@ use crate::{
 };
 
 const ARCHIVE: &str = "data-fc3ad30.tar.xz";
-
-pub fn path_of(stored: &TempDir, file: &str) -> String {
-    stored.path().join(file).to_str().unwrap().to_owned()
-}
+/// The behaviours that release 0.5.0 reversed.
+const SETTINGS: &[&str] = &[
+    "webhooks-pass-errors",
+    "retries-run-again",
+    "refusals-skip-fallbacks",
+    "trials-ignore-chats",
+];
 
 pub fn json_of(stored: &TempDir, file: &str) -> Value {
     serde_json::from_str(&text_of(stored, file)).unwrap()
@@ -141,10 +146,11 @@ fn data_is_opened_whole() {
     cluster.configure(1, &listener_settings(&cluster));
     start_at_stored_time(&mut cluster, &stored, &[1, 2, 3]);
     cluster.wait_active(3);
-    // Only the behaviours that 0.5.0 reversed are on.
-    assert_eq!(cluster.ok(&["compatibility", "show"]).matches("true").count(), 5);
+    assert_migrated(&cluster, &stored, SETTINGS);
+    assert_new_voter_agrees(&mut cluster, &stored);
     assert_eq!(note(&cluster, "kept/shell"), "memory of shell");
     assert_same_export(&cluster, &stored);
+    assert_export_keeps_keys(&cluster, &stored, SETTINGS);
     assert_home_of_follow(&cluster, "kept/follow", "after the backups");
     assert_secret(&cluster);
     assert_records_and_grants(&cluster, &stored);
@@ -173,18 +179,11 @@ fn an_agent_continues_from_its_copy() {
     assert_home_of_follow(&cluster, "kept/follow", "after the backups");
 }
 
-/// Restores the stored backup of a repository, with the password in a file, and starts the node.
-pub fn restore_on_first_host(cluster: &mut Cluster, stored: &TempDir, folder: &str, file: &str) {
-    let repository = path_of(stored, folder);
-    let context = cluster.context();
-    let restore = ["--context", context.to_str().unwrap(), "restore"];
-    let source = ["--from", &repository, "--backup", &text_of(stored, "backup-id.txt")];
-    let place = ["--advertise", "10.87.0.1", "--name", "n4", "--no-start"];
-    let typed = format!("{}\nn1\nn2\nn3\ndone\n", text_of(stored, file));
-    let said = cluster.on(1, &[&restore[..], &source, &place].concat(), &typed);
-    assert_eq!(said.code, 0, "{said:?}");
-    cluster.start(1);
-    cluster.wait_active(1);
+/// Restores the backup `backup-id.txt` of a repository, with the password in a file.
+pub fn restore_from_repository(cluster: &mut Cluster, stored: &TempDir, folder: &str, file: &str) {
+    let source =
+        ["--from", &path_of(stored, folder), "--backup", &text_of(stored, "backup-id.txt")];
+    restore_on_first_host(cluster, &source, &text_of(stored, file));
 }
 
 #[test]
@@ -196,10 +195,16 @@ fn backups_from_before_and_after_a_new_key_are_opened() {
     assert_eq!(checked.code, 0, "{checked:?}");
     assert!((checked.out + &checked.err).contains("6 agents, 2 fleets"));
 
-    restore_on_first_host(&mut cluster, &stored, "runtimes/backup-fc3ad30", "backup-password.txt");
+    restore_from_repository(
+        &mut cluster,
+        &stored,
+        "runtimes/backup-fc3ad30",
+        "backup-password.txt",
+    );
     // The operator stopped this agent between the backup and the export.
     cluster.ok(&["agent", "stop", "kept/hooks"]);
     assert_same_export(&cluster, &stored);
+    assert_migrated(&cluster, &stored, SETTINGS);
     assert_home_of_follow(&cluster, "kept/follow", "in the backup");
     assert_secret(&cluster);
 }

@@ -11,8 +11,11 @@ use super::{
     fifth_release::{
         BOT, assert_same_conversations, await_text, prepare_with, services, stored_by,
     },
-    fourth_release::{assert_audit_and_events, json_of, listener_settings, path_of},
-    hosts_with, note, start_later_by, text_of,
+    fourth_release::{assert_audit_and_events, json_of, listener_settings},
+    hosts_with,
+    migration::{assert_export_keeps_keys, assert_migrated},
+    new_voter::assert_new_voter_agrees,
+    note, path_of, restore_on_first_host, start_later_by, text_of,
 };
 use crate::{models::shell, overview::curl};
 
@@ -20,12 +23,9 @@ use crate::{models::shell, overview::curl};
 const LATER_BY_S: i64 = 600;
 /// The earlier state that n3 has of both agents of `kept-homes`.
 const STATE: &str = "hourly-1798936903";
+const SETTINGS: &[&str] = &["webhooks-pass-errors", "refusals-skip-fallbacks"];
 
 fn assert_settings_and_problems(cluster: &Cluster) {
-    let kept = cluster.json(&["compatibility", "show"]);
-    let on = ["refusalsSkipFallbacks", "updatesClearFields", "webhooksPassErrors"];
-    assert!(on.iter().all(|key| kept[*key] == true), "{kept}");
-    assert_eq!(kept.to_string().matches("true").count(), on.len(), "{kept}");
     assert_eq!(cluster.json(&["failover"])["retryParked"], true);
     let domain = json!({"domain": {"host": "bots.test:8443", "withoutManagement": true}});
     let differs = differences("", &domain, &cluster.json(&["domain", "get"]));
@@ -84,11 +84,12 @@ fn assert_digests(cluster: &Cluster) {
 }
 
 /// Waits until a visitor's web chat has a text, and returns the chat.
-fn await_in_chat(cluster: &Cluster, visitor: u32, text: &str) -> String {
+pub fn await_in_chat(cluster: &Cluster, bot: &str, visitor: u32, text: &str) -> String {
     let certificate = cluster.shared().join("certificate.pem");
     let secret = format!("{visitor:032}");
     let access = ["--cacert", certificate.to_str().unwrap(), "--oauth2-bearer", &secret];
-    let read = ["--json", r#"{"version":"","wait_s":0}"#, "https://10.86.0.1:8443/chat/kept/host"];
+    let url = format!("https://10.86.0.1:8443/chat/{bot}");
+    let read = ["--json", r#"{"version":"","wait_s":0}"#, &url];
     until(120, &format!("{text} in the chat of visitor {visitor}"), || {
         Some(curl(cluster, &[&access[..], &read].concat())).filter(|it| it.contains(text))
     })
@@ -99,8 +100,8 @@ fn assert_waiting_guests_are_answered(cluster: &Cluster) {
     await_text(cluster, "21: table_free");
     await_text(cluster, "22: Grüß Gott, NOTICE1.");
     await_text(cluster, "22: old persona1 tea22");
-    await_in_chat(cluster, 51, "old persona1 tea51");
-    let chat = await_in_chat(cluster, 52, "new persona1 tea52");
+    await_in_chat(cluster, BOT, 51, "old persona1 tea51");
+    let chat = await_in_chat(cluster, BOT, 52, "new persona1 tea52");
     assert_eq!(chat.matches("NOTICE1").count(), 1, "{chat}");
 }
 
@@ -193,6 +194,8 @@ fn data_is_opened_whole() {
     assert_same_export(&cluster, &stored);
     assert_audit_and_events(&cluster, &stored);
     assert_settings_and_problems(&cluster);
+    assert_migrated(&cluster, &stored, SETTINGS);
+    assert_new_voter_agrees(&mut cluster, &stored);
     assert_backups(&cluster, &stored);
     assert_waiting_guests_are_answered(&cluster);
     cluster.wait_ready_anywhere(BOT, 60);
@@ -204,4 +207,16 @@ fn data_is_opened_whole() {
     assert_tasks(&cluster, &stored);
     assert_digests(&cluster);
     assert_nothing_is_repeated(&cluster);
+    // This comes last, because another manifest would outdate the saved plan.
+    assert_export_keeps_keys(&cluster, &stored, SETTINGS);
+}
+
+/// The file has no HOMEs, so that no agent starts.
+#[test]
+fn a_restore_migrates_the_settings() {
+    let stored = stored_by("ee016ab");
+    let mut cluster = Cluster::hosts(1);
+    let code = text_of(&stored, "recovery-code.txt");
+    restore_on_first_host(&mut cluster, &[&path_of(&stored, "cluster.backup")], &code);
+    assert_migrated(&cluster, &stored, SETTINGS);
 }
