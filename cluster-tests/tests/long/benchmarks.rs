@@ -32,8 +32,7 @@ macro_rules! tiny_runs {
 }
 
 tiny_runs! {
-    throughput failover node_lost fence batch manifest leases snapshot growth imbalance
-    restart reach homes starts moves density tasks nanobots resting hosting chats commits compare
+    throughput failover node_lost density nanobots resting hosting chats commits compare
 }
 
 #[test]

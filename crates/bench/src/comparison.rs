@@ -12,8 +12,8 @@ use cluster_tests::Cluster;
 use tokio::runtime::Runtime;
 
 use crate::{
-    Args, builds::Build, chats, etcd_puts, fleet, hosting, leases, load, median, nanobots,
-    scale::Scale, tasks, tls::Tls,
+    Args, builds::Build, chats, etcd_puts, fleet, hosting, load, median, nanobots, scale::Scale,
+    tls::Tls,
 };
 
 /// The name of a figure, and its value.
@@ -25,8 +25,6 @@ pub(crate) enum Group {
     Creates,
     Hosting,
     Chats,
-    Tasks,
-    Leases,
     Nanobot,
     Openclaw,
 }
@@ -58,8 +56,6 @@ pub(crate) fn print_turn(
         Group::Creates => runtime.block_on(creates(binary, args.seconds, scale)),
         Group::Hosting => hosting::measure(Cluster::hosts(3), scale, scale.pick(4, 30)),
         Group::Chats => chats::measure(Cluster::hosts(3), args.seconds, scale),
-        Group::Tasks => tasks::measure(),
-        Group::Leases => runtime.block_on(leases::measure(binary, scale)),
         Group::Nanobot => nanobots::measure_failover("nanobot", scale.pick(2, 1)),
         Group::Openclaw => nanobots::measure_failover("openclaw", 1),
     };

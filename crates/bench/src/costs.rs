@@ -42,15 +42,6 @@ fn parent_and_seconds(folder: &Path) -> Option<(u32, f64)> {
     Some((fields[1].parse().ok()?, ticks / TICKS_PER_SECOND))
 }
 
-/// Returns the time of the present processes in a control group, in core-seconds. The group's own
-/// counter would include the processes before a restart.
-pub(crate) fn process_seconds(group: &Path) -> Result<f64> {
-    let pids: String = fs::read_to_string(group.join("cgroup.procs"))?;
-    let processes =
-        pids.lines().filter_map(|pid| parent_and_seconds(&Path::new("/proc").join(pid)));
-    Ok(processes.map(|(_, seconds)| seconds).sum())
-}
-
 /// Returns the bytes that the machine has written to swap since its boot.
 pub(crate) fn written_bytes() -> Result<f64> {
     Ok(numbers("/proc/vmstat", "pswpout")?[0] * 4_096.0)

@@ -238,8 +238,7 @@ impl Node {
         let memory_bytes: f64 = std::fs::read_to_string(charge)?.trim().parse()?;
         let faults_before: f64 = numbers(&counts, "pgmajfault")?[0];
         let cpu_before: f64 = cpu_seconds(&group)?;
-        let seconds: f64 =
-            Question::send(&self.cluster, Some(bot))?.answered().context(agent(bot))?;
+        let seconds: f64 = Question::send(&self.cluster, bot)?.answered().context(agent(bot))?;
         thread::sleep(AFTERMATH);
         self.answered_at().insert(bot, Instant::now());
         let answer: Answer = Answer {
@@ -355,7 +354,7 @@ impl Node {
     /// Prints the memory, the processor time and the writes of gateways without messages.
     fn measure_rest(&self, size: &Size) -> Result<()> {
         let by_hand: ByHand = ByHand::start(&self.cluster)?;
-        let ask_by_hand = || Question::send(&self.cluster, Some(BOT_BY_HAND))?.answered();
+        let ask_by_hand = || Question::send(&self.cluster, BOT_BY_HAND)?.answered();
         ask_by_hand()?;
         thread::sleep(IDLE_AFTER);
         let dozers = (1..=size.gateways).filter(|bot| !sleeps(*bot));

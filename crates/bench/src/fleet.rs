@@ -14,7 +14,7 @@ use fleet_proto::{
     convert::api::HOMES,
     v1::{
         Agent, AgentSpec, ClusterStatus, CreateAgentRequest, CreateFleetRequest,
-        GetClusterStatusRequest, ListNodesRequest, StopAgentRequest, agent::DesiredState,
+        GetClusterStatusRequest, ListNodesRequest, agent::DesiredState,
         agent_service_client::AgentServiceClient, cluster_service_client::ClusterServiceClient,
         fleet_service_client::FleetServiceClient, node_service_client::NodeServiceClient,
     },
@@ -23,7 +23,7 @@ use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::{load::Write, scale::Scale};
+use crate::load::Write;
 
 const NODES: u16 = 3;
 /// Number of connections that all clients share. The etcd cluster gets the same number.
@@ -47,11 +47,6 @@ fn port(node: u16) -> u16 {
     7_500 + node * 10
 }
 
-/// Returns the address of one of a node's listeners: 0 is the API, 1 the peers and 2 the leases.
-pub(crate) fn address(node: u16, listener: u16) -> String {
-    format!("127.0.0.1:{}", port(node) + listener)
-}
-
 /// Returns the cluster's status, as the node behind `api` reports it. The size limit of the answer
 /// is raised, so that large clusters fit.
 pub(crate) async fn status(api: &Channel) -> Result<ClusterStatus> {
@@ -69,51 +64,23 @@ pub(crate) struct Api {
 impl Cluster {
     /// Starts a new cluster with three nodes and a fleet.
     pub(crate) async fn start(binary: &Path) -> Result<Self> {
-        Self::start_of(binary, NODES).await
-    }
-
-    /// Starts a new cluster with `nodes` nodes and a fleet.
-    pub(crate) async fn start_of(binary: &Path, nodes: u16) -> Result<Self> {
         let dir = crate::temporary_folder()?;
         let context = dir.path().join("context.json");
         let mut guards = Vec::new();
-        let at = Place { binary, dir: dir.path(), context: &context, aside: None };
+        let at = Place { binary, dir: dir.path(), context: &context };
         let mut daemons = Vec::new();
-        for node in 0..nodes {
+        for node in 0..NODES {
             daemons.push(Some(at.add(node, &mut guards).await?));
         }
         let stored = Context::load(&context)?;
         let identity = stored.identity(&context)?;
         let cluster = Self { binary: binary.to_owned(), daemons, guards, identity, dir };
-        let (all, first) = (usize::from(nodes), cluster.channel(0)?);
+        let (all, first) = (usize::from(NODES), cluster.channel(0)?);
         until(|| async { Ok(cluster.voters(&first).await.filter(|n| *n == all)) }).await?;
         let leader = cluster.leader().await?;
         let request = CreateFleetRequest { fleet_id: "bench".into(), ..Default::default() };
         FleetServiceClient::new(leader.channels[0].clone()).create_fleet(request).await?;
         Ok(cluster)
-    }
-
-    /// Adds a node whose data is in another directory and whose daemon runs only on idle cores.
-    /// Returns the position of the node. A tiny run adds a usual node, because no core may be idle.
-    pub(crate) async fn add_aside(&mut self, data: &Path, scale: Scale) -> Result<u16> {
-        let context = self.dir.path().join("context.json");
-        let (binary, dir, aside) = (&self.binary, self.dir.path(), scale.pick(Some(data), None));
-        let at = Place { binary, dir, context: &context, aside };
-        let node = u16::try_from(self.daemons.len())?;
-        self.daemons.push(Some(at.add(node, &mut self.guards).await?));
-        Ok(node)
-    }
-
-    /// Runs a command of the operator that must succeed.
-    pub(crate) fn command(&self, args: &[&str]) -> Result<()> {
-        let dir = self.dir.path();
-        let context = dir.join("context.json");
-        Place { binary: &self.binary, dir, context: &context, aside: None }.run(args).map(drop)
-    }
-
-    /// Returns a node's data directory.
-    pub(crate) fn data(&self, node: u16) -> PathBuf {
-        self.dir.path().join(format!("data{node}"))
     }
 
     /// Returns a connection to a node's API.
@@ -160,12 +127,6 @@ impl Cluster {
         0..u16::try_from(self.daemons.len()).expect("a few")
     }
 
-    /// Returns the pid of a node's daemon.
-    pub(crate) fn pid(&self, node: u16) -> Result<u32> {
-        let daemon = self.daemons[usize::from(node)].as_ref().context("the daemon runs")?;
-        Ok(daemon.0.id())
-    }
-
     pub(crate) fn kill(&mut self, node: u16) -> Result<()> {
         if let Some(mut daemon) = self.daemons[usize::from(node)].take() {
             daemon.0.kill()?;
@@ -175,7 +136,7 @@ impl Cluster {
     }
 
     pub(crate) fn restart(&mut self, node: u16) -> Result<()> {
-        let daemon = spawn(&Command::new(&self.binary), self.dir.path(), node)?;
+        let daemon = spawn(&self.binary, self.dir.path(), node)?;
         self.daemons[usize::from(node)] = Some(daemon);
         Ok(())
     }
@@ -186,24 +147,12 @@ struct Place<'a> {
     binary: &'a Path,
     dir: &'a Path,
     context: &'a Path,
-    /// Data directory of a node that must not slow down the others. Such a node runs only on idle
-    /// cores.
-    aside: Option<&'a Path>,
 }
 
 impl Place<'_> {
-    fn command(&self) -> Command {
-        if self.aside.is_none() {
-            return Command::new(self.binary);
-        }
-        let mut command = Command::new("chrt");
-        command.args(["--idle", "0"]).arg(self.binary);
-        command
-    }
-
     /// Runs a command that must succeed, and returns its output.
     fn run(&self, args: &[&str]) -> Result<Vec<u8>> {
-        let mut command = self.command();
+        let mut command = Command::new(self.binary);
         let command = command.args(args).env("FLEET_CLUSTER_CONTEXT", self.context);
         let Output { status, stdout, stderr } = command.stdin(Stdio::null()).output()?;
         ensure!(
@@ -220,7 +169,6 @@ impl Place<'_> {
     async fn add(&self, node: u16, guards: &mut Vec<Keeper>) -> Result<Daemon> {
         let config = self.dir.join(format!("{node}.toml"));
         let data = self.dir.join(format!("data{node}"));
-        let data = self.aside.map_or(data, |aside| aside.join("data"));
         let cgroup = format!("fleet-bench/{}n{node}", std::process::id());
         let guard_dir = self.dir.join(format!("guard{node}"));
         let text = format!(
@@ -246,13 +194,13 @@ impl Place<'_> {
             let token = ["--token-file", file.to_str().context("a path")?];
             self.run(&[&["join", &first], &place[..], &token[..]].concat())?;
         }
-        spawn(&self.command(), self.dir, node)
+        spawn(self.binary, self.dir, node)
     }
 }
 
 /// Starts a daemon with a folder of HOMEs of its own. In a common folder, a keeper would lock the
 /// files that the agent's node must read.
-fn spawn(program: &Command, dir: &Path, node: u16) -> Result<Daemon> {
+fn spawn(binary: &Path, dir: &Path, node: u16) -> Result<Daemon> {
     let homes: PathBuf = dir.join(format!("homes{node}"));
     fs::create_dir_all(&homes)?;
     fs::create_dir_all(HOMES)?;
@@ -261,7 +209,7 @@ fn spawn(program: &Command, dir: &Path, node: u16) -> Result<Daemon> {
     command.args(["--mount", "sh", "-c", &mount]).arg(homes);
     // The daemon of a killed benchmark would otherwise keep its ports.
     command.args(["setpriv", "--pdeathsig", "KILL"]);
-    command.arg(program.get_program()).args(program.get_args());
+    command.arg(binary);
     let log =
         fs::File::options().create(true).append(true).open(dir.join(format!("{node}.log")))?;
     let config = dir.join(format!("{node}.toml"));
@@ -339,15 +287,6 @@ impl Writer {
             return Err(tonic::Status::internal(agent.state_message));
         }
         Ok(())
-    }
-}
-
-impl Writer {
-    /// Stops an agent that does not run. This only adds an entry to the log.
-    pub(crate) async fn stop(&mut self, name: &str) -> Result<(), tonic::Status> {
-        let name = format!("fleets/bench/agents/{name}");
-        let request = StopAgentRequest { name, ..StopAgentRequest::default() };
-        self.api.stop_agent(request).await.map(drop)
     }
 }
 

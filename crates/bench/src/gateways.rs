@@ -4,7 +4,6 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Instant,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -59,11 +58,6 @@ pub(crate) fn install() -> Result<Undo> {
     let mounted = Undo(format!("umount --lazy {INSTALLATION}"));
     shell(&format!("{INSTALLATION}/tuning/build-cache"))?;
     Ok(mounted)
-}
-
-/// Returns the list of all parts of the installed tuning.
-pub(crate) fn all_parts() -> Result<String> {
-    Ok(fs::read_to_string(format!("{INSTALLATION}/tuning/fitting"))?.trim().to_owned())
 }
 
 /// Returns the configuration of a gateway with a Telegram bot, which polls unless it has a `webhook`.
@@ -143,17 +137,6 @@ pub(crate) fn create(cluster: &Cluster, bot: u32, has_webhook: bool, options: &[
     cluster.ok(&[&create, options].concat());
 }
 
-/// Waits until the channel of an agent is connected.
-pub(crate) fn await_channel(cluster: &Cluster, bot: u32) {
-    until(START_SECONDS_MAX, "a connected channel", || {
-        let is_connected = cluster.agent(&agent(bot))["channels"][0]["state"] == "STATE_CONNECTED";
-        if !is_connected {
-            std::thread::sleep(std::time::Duration::from_secs(2));
-        }
-        is_connected.then_some(())
-    });
-}
-
 /// A message of a customer that waits for its reply.
 pub(crate) struct Question {
     text: String,
@@ -161,14 +144,10 @@ pub(crate) struct Question {
 }
 
 impl Question {
-    /// Sends a message to a bot. With no `bot`, bot 1000 gets it, and its webhook is tried until it
-    /// accepts.
-    pub(crate) fn send(cluster: &Cluster, bot: Option<u32>) -> Result<Self> {
+    /// Sends a message to a bot.
+    pub(crate) fn send(cluster: &Cluster, bot: u32) -> Result<Self> {
         let text = format!("question {}", rand::random::<u32>());
-        let url = format!(
-            "http://{SWITCH}:8087/customer{}",
-            bot.map(|bot| format!("/{bot}")).unwrap_or_default()
-        );
+        let url = format!("http://{SWITCH}:8087/customer/{bot}");
         let mut curl = cluster.command_at_switch("curl");
         curl.arg("--max-time").arg(ANSWER_SECONDS_MAX.to_string());
         curl.args([
@@ -198,8 +177,6 @@ impl Question {
 pub(crate) struct ByHand {
     /// The control group.
     pub(crate) group: PathBuf,
-    /// Time from the launch until the gateway was ready, in seconds.
-    pub(crate) start_seconds: f64,
     process: Child,
 }
 
@@ -225,17 +202,11 @@ impl ByHand {
              {INSTALLATION}/openclaw gateway run >>{at}/log 2>&1",
             procs.display()
         );
-        let began = Instant::now();
-        let mut gateway = Self {
-            process: cluster.spawn_at_switch("sh", &["-c", &run]),
-            group,
-            start_seconds: 0.0,
-        };
+        let gateway = Self { process: cluster.spawn_at_switch("sh", &["-c", &run]), group };
         let probe = ["--silent", "--fail", "--noproxy", "*", "http://127.0.0.1:18789/readyz"];
         until(START_SECONDS_MAX, "the gateway by hand", || {
             cluster.spawn_at_switch("curl", &probe).wait().ok()?.success().then_some(())
         });
-        gateway.start_seconds = began.elapsed().as_secs_f64();
         Ok(gateway)
     }
 

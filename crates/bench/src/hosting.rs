@@ -15,10 +15,11 @@ use fleet_proto::v1::{
     fleet_service_client::FleetServiceClient,
 };
 use futures::future::try_join_all;
+use nix::{time::clock_getcpuclockid, unistd::Pid};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-use crate::{comparison::Row, homes::load, scale::Scale};
+use crate::{comparison::Row, scale::Scale};
 
 const NODES: u32 = 3;
 /// Number of the agents that are created at once, and then idle.
@@ -36,6 +37,20 @@ const AGENTS_PER_FLEET: usize = 100;
 /// Pause between two looks at a fleet, and the longest wait for a fleet.
 const POLL: Duration = Duration::from_millis(100);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Waits for `time`, and returns the processor time of `daemons` meanwhile, in percent of a core.
+fn load(daemons: &[u32], time: Duration) -> Result<f64> {
+    // The clock of a process also counts the threads that have ended.
+    let used = || -> Result<Duration> {
+        let of = |pid: &u32| -> Result<Duration> {
+            Ok(clock_getcpuclockid(Pid::from_raw(i32::try_from(*pid)?))?.now()?.into())
+        };
+        daemons.iter().map(of).sum::<Result<Duration>>()
+    };
+    let (before, began) = (used()?, Instant::now());
+    thread::sleep(time);
+    Ok((used()? - before).div_duration_f64(began.elapsed()) * 100.0)
+}
 
 /// Prints what `measure` finds on three new hosts with these programs, and with the `earlier` ones.
 pub(crate) fn compare(
@@ -131,7 +146,7 @@ pub(crate) fn measure(hosts: Cluster, scale: Scale, haste: u32) -> Result<Vec<Ro
     let daemons: Vec<u32> = (1..=NODES).map(|number| cluster.daemon_pid(number)).collect();
     let idle_load = |time: Duration| {
         thread::sleep(SETTLING / haste);
-        load(&daemons, time / haste, || Ok(()))
+        load(&daemons, time / haste)
     };
     let empty = idle_load(EMPTY)?;
     let began = Instant::now();

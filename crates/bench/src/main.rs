@@ -5,7 +5,6 @@
 #![allow(clippy::print_stderr, clippy::print_stdout, reason = "figures go to standard output")]
 
 mod app;
-mod batch;
 mod builds;
 mod chats;
 mod commits;
@@ -14,28 +13,15 @@ mod costs;
 mod density;
 mod etcd;
 mod failover;
-mod fence;
 mod fleet;
 mod gateways;
-mod growth;
-mod homes;
 mod hosting;
-mod imbalance;
-mod leases;
 mod load;
-mod manifest;
 mod nanobots;
 mod node_lost;
-mod reach;
-mod restart;
 mod resting;
 mod scale;
-mod snapshot;
-mod starts;
-mod task_queues;
-mod tasks;
 mod tls;
-mod workers;
 
 use std::path::{Path, PathBuf};
 
@@ -56,35 +42,8 @@ enum What {
     Failover,
     /// Time from the death of a node to the start of its agents on other nodes
     NodeLost,
-    /// Time that agents still execute after their lease has expired
-    Fence,
-    /// Thousands of agents created and placed in batches
-    Batch,
-    /// Time to apply a manifest with 1,000 agents, by the command and by the call
-    Manifest,
-    /// Load that thousands of workers with leases put on the leader
-    Leases,
-    /// Slowdown of writes while a new follower receives a snapshot
-    Snapshot,
-    /// Cost of planning and size of the state as the cluster grows, without log or network
-    Growth,
-    /// Difference in load between nodes after a thousand random changes
-    Imbalance,
-    /// Agents that restart when their daemon is killed, and the time to adopt them
-    Restart,
-    /// Time, bandwidth and memory that a connection to an agent on another node costs
-    Reach,
-    /// Freezes, processor time and age of the copies of large HOMEs and of stopped agents
-    Homes,
-    /// Processor time of a real gateway's start, and the time from the death of its node to its
-    /// answer
-    Starts,
-    /// Processor time of a real gateway's start on another node, against one on the same node
-    Moves,
     /// Memory, processor time, writes and answers of real gateways that doze and sleep
     Density,
-    /// Delays and submissions of tasks, queues under faults, and the longest apply of a log entry
-    Tasks,
     /// Memory and answers of real nanobots with Telegram, also after the death of a node
     Nanobots,
     /// Memory, answers and idle cost of real nanobots that stop when idle
@@ -112,11 +71,7 @@ struct Args {
     #[arg(long, value_name = "FOLDER")]
     earlier: Option<PathBuf>,
     /// Rows of compare
-    #[arg(
-        long,
-        value_delimiter = ',',
-        default_value = "creates,hosting,chats,tasks,leases,nanobot"
-    )]
+    #[arg(long, value_delimiter = ',', default_value = "creates,hosting,chats,nanobot")]
     rows: Vec<comparison::Group>,
     #[arg(long, hide = true)]
     one_turn: Option<comparison::Group>,
@@ -130,7 +85,7 @@ struct Args {
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     #[arg(default_value_if("tiny", "true", "2"))]
     clients: Vec<usize>,
-    /// Repetitions of compare, throughput, batch, commits, starts, moves and resting; medians count
+    /// Repetitions of compare, throughput, commits and resting; medians count
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
     /// Number of kills for failover; node-lost makes two fewer
@@ -163,18 +118,6 @@ struct Args {
     /// Number of agents on the node that nanobots kills before guests write to three of them
     #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "4"))]
     lost_nanobots: u32,
-    /// Numbers of workers for leases
-    #[arg(long, value_delimiter = ',', default_values_t = [1_000, 2_500, 5_000])]
-    #[arg(default_value_if("tiny", "true", "3"))]
-    workers: Vec<usize>,
-    /// Number of agents for restart and fence
-    #[arg(long, default_value_t = 500, default_value_if("tiny", "true", "3"))]
-    agents: u32,
-    /// Rows of homes [default: all]
-    #[arg(long, value_delimiter = ',')]
-    homes: Vec<homes::Row>,
-    #[command(flatten)]
-    tasks: tasks::Options,
     #[command(flatten)]
     commits: commits::Options,
     #[command(flatten)]
@@ -217,8 +160,6 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
     match what {
         What::Throughput => runtime.block_on(throughput(binary, args))?,
         What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
-        What::Starts => starts::run(binary, args.turns)?,
-        What::Moves => starts::compare_nodes(binary, args.turns)?,
         What::Density => {
             let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = *args;
             let minutes = args.minutes;
@@ -227,25 +168,12 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
                 &density::Size { gateways, memory_mib, rounds, minutes, has_heartbeats },
             )?;
         }
-        What::Fence => fence::run(binary, args.agents, scale)?,
-        What::Batch => runtime.block_on(batch::run(binary, args.turns, scale))?,
-        What::Manifest => {
-            runtime.block_on(manifest::run(binary, args.earlier.as_deref(), args.turns, scale))?;
-        }
-        What::Leases => runtime.block_on(leases::run(binary, &args.workers, scale))?,
-        What::Snapshot => runtime.block_on(snapshot::run(binary, scale))?,
-        What::Growth => growth::run(scale)?,
-        What::Imbalance => imbalance::run(scale)?,
-        What::Restart => restart::run(binary, args.agents, scale)?,
         What::Nanobots => nanobots::run(binary, args)?,
         What::Resting => resting::run(binary, &args.resting, args.turns, scale)?,
-        What::Tasks => tasks::run(binary, &args.tasks)?,
         What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,
         What::Chats => chats::run(binary, args.earlier.as_deref(), args.seconds, scale)?,
         What::Commits => commits::run(binary, args)?,
         What::Compare => comparison::run(args)?,
-        What::Reach => reach::run(binary, scale)?,
-        What::Homes => homes::run(binary, &args.homes, scale)?,
         What::NodeLost => {
             node_lost::run(binary, args.kills.saturating_sub(2).max(1), &args.profiles, scale)?;
         }

@@ -13,11 +13,6 @@ impl Scale {
         if self == Self::Full { full } else { tiny }
     }
 
-    /// Returns the rows of a table to measure. A tiny run has only the first row.
-    pub(crate) fn rows<T>(self, all: &[T]) -> &[T] {
-        self.pick(all, &all[..1])
-    }
-
     /// Returns whether a goal for time or memory passes. A tiny run has no such goals.
     pub(crate) fn passes(self, is_met: bool) -> bool {
         is_met || self == Self::Tiny

@@ -178,7 +178,7 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     ("xtask", &[]),
-    ("fleet-bench", &["fleet-types", "fleet-core", "fleet-client", "fleet-proto", "cluster-tests"]),
+    ("fleet-bench", &["fleet-types", "fleet-client", "fleet-proto", "cluster-tests"]),
     ("cluster-tests", &["fleet-client", "fleet-ingress", "fleet-proto", "fleet-types"]),
 ];
 
