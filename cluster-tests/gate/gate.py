@@ -1,132 +1,118 @@
-"""Builds the packages once, and runs the slow tests on their programs.
+"""Builds the packages once, and runs slow tests on their programs.
 
-Exits with 0 if all tests of the chosen groups have passed on the present inputs.
+Exits with 0 if all tests have passed in this run, and each group has kept its budget.
 """
 
 import argparse
 import os
+import shutil
 import subprocess
 import sys
-import time
-from collections import Counter
 from pathlib import Path
+from time import monotonic
+from typing import NamedTuple
 
-from groups import GROUPS, list_tests, run_tests
-from results import (
-    Inputs,
-    Verdict,
-    begin_run,
-    read_inputs,
-    read_verdicts,
-    rows_of,
-    runs_in,
-)
+from groups import GROUPS, SHARES, assign, name_of_share
+from runner import list_failures, list_tests, run_tests
 
-# The earlier verdicts of the tests that each mode runs.
-DUE: dict[str, set[Verdict]] = {
-    "all": set(Verdict),
-    "continue": {Verdict.FAILED, Verdict.NOT_RUN, Verdict.OUTDATED},
-    "failed": {Verdict.FAILED, Verdict.NOT_RUN},
-    "results": set(),
-}
+
+class Outcome(NamedTuple):
+    """The result of a group, or of a share of the search, which has no budget."""
+
+    name: str
+    count: int
+    failures: list[str]
+    minutes: float
+    budget: int | None
+
+    def verdict(self) -> str:
+        if self.failures:
+            return "FAILED"
+        return "OVER BUDGET" if self.budget is not None and self.minutes > self.budget else "passed"
 
 
 def read_options() -> argparse.Namespace:
+    rows: list[str] = [f"  {name:<10}{group.minutes:>3} min  {group.about}" for name, group in GROUPS.items()]
     parser: argparse.ArgumentParser = argparse.ArgumentParser(
         prog="scripts/gate",
         description=__doc__,
-        epilog="groups:\n" + "\n".join(f"  {group:<12}{about}" for group, about in GROUPS.items()),
+        epilog="\n".join(["groups, with their budgets:", *rows]),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("groups", nargs="*", metavar="GROUP", default=list(GROUPS), help="default: all groups")
+    parser.add_argument("groups", nargs="*", metavar="GROUP", help="default: all groups")
     modes = parser.add_mutually_exclusive_group()
-    for mode, about in {
-        "build": "only build and install",
-        "continue": "skip the tests that have passed on the present inputs",
-        "failed": "after a mend: skip the tests whose last run has passed, on any inputs",
-        "results": "only print the results",
-    }.items():
-        modes.add_argument(f"--{mode}", dest="mode", action="store_const", const=mode, default="all", help=about)
+    modes.add_argument("--build", action="store_true", help="only build and install, and print the packages' folder")
+    modes.add_argument("--list", action="store_true", help="only print each slow test with its group or share")
+    modes.add_argument("--share", action="store_true", help=f"for scripts/search: run 1/{SHARES} of the other tests")
     options: argparse.Namespace = parser.parse_intermixed_args()
     for group in options.groups:
         if group not in GROUPS:
             parser.error(f"'{group}' is no group: choose from {', '.join(GROUPS)}")
+    if options.groups and (options.share or options.list):
+        parser.error("--share and --list take no group")
+    if not os.environ.get("FLEET_SEED", "0").isdecimal():
+        parser.error(f"FLEET_SEED is '{os.environ['FLEET_SEED']}': set it to a number, or unset it")
     return options
 
 
-def processor_seconds() -> float:
-    """Returns the time for which the cores of this machine have worked."""
-    user, nice, system, _, _, interrupts, soft = map(int, Path("/proc/stat").read_text().split()[1:8])
-    return (user + nice + system + interrupts + soft) / os.sysconf("SC_CLK_TCK")
+def build(groups: list[str]) -> Path:
+    """Returns the folder of the packages."""
+    subprocess.check_call(["cluster-tests/gate/build", *groups])
+    return Path(subprocess.check_output(["cluster-tests/tools/build-packages"], text=True).strip())
 
 
-def run_group(group: str, tests: list[str], folder: Path, inputs: Inputs) -> None:
-    reports: Path = begin_run(folder, inputs)
-    os.environ["FLEET_REPORTS"] = str(reports)
-    print(f"==> {group}: {len(tests)} tests; their times go to {reports}", file=sys.stderr)
-    # A test that cannot even start must not keep its earlier result.
-    (reports / "tests.tsv").write_text("".join(f"{test}\tunfinished\t0\t0\n" for test in tests))
-    began: float = time.monotonic()
-    worked: float = processor_seconds()
-    try:
-        run_tests(group, tests, reports)
-    finally:
-        times: str = f"{time.monotonic() - began:.0f}\t{processor_seconds() - worked:.0f}"
-        (reports / "group.tsv").write_text(f"{group}\t{len(tests)}\t{times}\n")
+def run_group(name: str, tests: list[str]) -> Outcome:
+    reports: Path = Path(os.environ["FLEET_BUILD_DIR"]) / "gate" / name
+    # The results of an earlier run must not count.
+    if reports.exists():
+        shutil.rmtree(reports)
+    reports.mkdir(parents=True)
+    print(f"==> {name}: {len(tests)} tests; their times go to {reports}", file=sys.stderr)
+    began: float = monotonic()
+    run_tests(tests, reports)
+    minutes: float = (monotonic() - began) / 60
+    budget: int | None = GROUPS[name].minutes if name in GROUPS else None
+    return Outcome(name, len(tests), list_failures(tests, reports), minutes, budget)
 
 
-def print_results(tests: dict[str, list[str]], verdicts: dict[str, Verdict], folder: Path) -> None:
-    last_runs: dict[str, str] = {
-        group: f"{count} tests in {wall} s, with {processor} s of the processors"
-        for run in runs_in(folder)
-        for group, count, wall, processor in rows_of(run / "group.tsv")
-    }
-    for test, verdict in verdicts.items():
-        if verdict == Verdict.FAILED:
+def print_outcomes(outcomes: list[Outcome]) -> None:
+    for outcome in outcomes:
+        for test in outcome.failures:
             print(f"failed: {test}")
-    print(f"\n{'GROUP':<10}{'PASSED':>9}{'OUTDATED':>9}{'FAILED':>9}{'NOT RUN':>9}  LAST RUN")
-    for group in GROUPS:
-        counts: Counter[Verdict] = Counter(verdicts[test] for test in tests[group])
-        print(f"{group:<10}{''.join(f'{counts[verdict]:>9}' for verdict in Verdict)}  {last_runs.get(group, '-')}")
-    missing: int = sum(verdict != Verdict.PASSED for verdict in verdicts.values())
-    if missing:
-        print(f"{missing} of {len(verdicts)} tests have not passed on these inputs: run scripts/gate --continue")
-    else:
-        print(f"the whole gate has passed on {os.environ['FLEET_GATE_PACKAGES']}")
+    print(f"\n{'GROUP':<10}{'TESTS':>7}{'FAILED':>8}{'MINUTES':>9}{'BUDGET':>8}")
+    for outcome in outcomes:
+        counts: str = f"{outcome.name:<10}{outcome.count:>7}{len(outcome.failures):>8}"
+        print(f"{counts}{outcome.minutes:>9.1f}{outcome.budget or '-':>8}  {outcome.verdict()}")
 
 
 def main() -> int:
     options: argparse.Namespace = read_options()
-    command: list[str] = ["cluster-tests/tools/build-packages"]
-    if options.mode == "results":
-        command.append("--find")
-    else:
-        subprocess.check_call(["cluster-tests/gate/build", *options.groups])
-    packages: Path = Path(subprocess.check_output(command, text=True).strip())
-    if options.mode == "build":
+    if options.list:
+        for name, members in assign(list_tests()).items():
+            print("\n".join(f"{name}\t{test}" for test in members))
+        return 0
+    chosen: list[str] = options.groups or list(GROUPS)
+    packages: Path = build(["search"] if options.share else chosen)
+    if options.build:
         print(packages)
         return 0
-    folder: Path = Path(os.environ["FLEET_BUILD_DIR"]) / "gate"
     os.environ["FLEET_GATE_PACKAGES"] = str(packages)
     os.environ["FLEET_BIN_DIR"] = str(packages / "programs")
     # A mend of a test keeps the packages, so the repeated test gets the same seed.
-    os.environ.setdefault("FLEET_SEED", str(int(packages.name[:6], 16)))
-    tests: dict[str, list[str]] = list_tests()
-    inputs: Inputs = read_inputs(Path.cwd(), packages, [test for group in GROUPS for test in tests[group]])
-
-    def verdicts() -> dict[str, Verdict]:
-        known: dict[str, Verdict] = read_verdicts(folder, inputs)
-        return {test: known.get(test, Verdict.NOT_RUN) for group in GROUPS for test in tests[group]}
-
-    before: dict[str, Verdict] = verdicts()
+    seed: int = int(os.environ.setdefault("FLEET_SEED", str(int(packages.name[:6], 16))))
+    if options.share:
+        chosen = [name_of_share(seed)]
+    tests: dict[str, list[str]] = assign(list_tests())
+    outcomes: list[Outcome] = []
     try:
-        for group in options.groups:
-            if due := [test for test in tests[group] if before[test] in DUE[options.mode]]:
-                run_group(group, due, folder, inputs)
+        for name in chosen:
+            outcomes.append(run_group(name, tests[name]))
     finally:
-        after: dict[str, Verdict] = verdicts()
-        print_results(tests, after, folder)
-    return int(any(after[test] != Verdict.PASSED for group in options.groups for test in tests[group]))
+        print_outcomes(outcomes)
+    has_passed: bool = all(outcome.verdict() == "passed" for outcome in outcomes)
+    subject: str = "the whole gate" if set(chosen) == set(GROUPS) else ", ".join(chosen)
+    print(f"{subject} {'passed' if has_passed else 'FAILED'} on {packages}, with FLEET_SEED={seed}")
+    return int(not has_passed)
 
 
 if __name__ == "__main__":

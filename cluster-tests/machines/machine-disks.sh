@@ -5,7 +5,6 @@
 
 # Prints the blocks of commands in a section of the guide: encryption_commands HEADING.
 encryption_commands() {
-  report pages.tsv docs/guides/encryption.md
   awk -v wanted="## $1" '
     /^## / { in_section = $0 == wanted }
     /^```/ { in_block = $0 == "```sh"; next }

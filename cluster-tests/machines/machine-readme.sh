@@ -7,7 +7,6 @@ provider_key=sk-key-of-the-test
 
 # Prints the commands of a numbered step in the README's section on three machines: readme_commands NUMBER.
 readme_commands() {
-  report pages.tsv README.md
   awk -v wanted="$1." '
     /^## / { in_section = /three machines/ }
     /^[^ ]/ { in_step = in_section && $1 == wanted }

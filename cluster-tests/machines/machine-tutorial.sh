@@ -6,7 +6,6 @@ telegram_token=1000:token-of-the-test
 
 # Prints each command and each message of the tutorial as a line. The shown output follows its command, after tabs.
 tutorial_lines() {
-  report pages.tsv docs/tutorial.md
   awk '/^```/ { in_block = !in_block; next }
     in_block { printf "%s%s", (/^(n[1-3]#|You:|Bot:) / ? "\n" : "\t"), $0 }' "$root/docs/tutorial.md" | grep .
 }

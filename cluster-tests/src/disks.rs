@@ -27,11 +27,11 @@ pub fn keep_files_in_memory() {
 /// Gives a cluster a file system of its own, in memory, if other clusters run beside the cluster.
 ///
 /// On a shared disk, each sync waits for the writes of all tests, and a slow sync ends leases.
-/// Chaos, benchmarks and the gate's lone tests stay on the machine's disk by default.
+/// Chaos, benchmarks and the slow tests that run alone stay on the machine's disk by default.
 pub(crate) fn isolate(folder: &Path) {
     if IS_IN_MEMORY.load(Ordering::Relaxed)
         || env::var_os("FLEET_TESTS_SIDE_BY_SIDE").is_some()
-        || env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile != "alone")
+        || env::var("NEXTEST_TEST_GROUP").is_ok_and(|group| group != "alone")
     {
         sh(&format!("mount -t tmpfs -o size=16G,mode=755 tmpfs {}", folder.display()));
     }

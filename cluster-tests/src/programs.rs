@@ -7,7 +7,7 @@ use std::{
     sync::OnceLock,
 };
 
-use crate::{Cluster, report};
+use crate::Cluster;
 
 /// The programs of a node.
 const PROGRAMS: [&str; 4] = ["fleet-cluster", "fleet-guard", "fleet-init", "fleet-launch"];
@@ -48,9 +48,6 @@ pub fn harness_program(name: &str) -> PathBuf {
 
 /// Returns the path of a file of this checkout, given relative to its root.
 pub fn checkout(path: &str) -> PathBuf {
-    if path.ends_with(".md") {
-        report::note_page(path);
-    }
     Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
 }
 

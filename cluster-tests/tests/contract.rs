@@ -1,6 +1,6 @@
 //! Plays the scenes of `gateways/contract` against both real gateways.
 //!
-//! OpenClaw plays samples, because each of its turns and starts takes seconds of a core.
+//! The longest runs play samples, and `scripts/search contract` plays all variants.
 
 use crate::scripts::script_tests;
 
@@ -30,7 +30,7 @@ script_tests! {
     slow_nanobot_catches_up_on_the_slack_of_crabline:
         "cluster-tests/gateways/contract nanobot --crabline --on slack",
     slow_nanobot_keeps_it:
-        "cluster-tests/gateways/contract nanobot --without patience:",
+        "cluster-tests/gateways/contract nanobot --sample --without patience:",
     slow_openclaw_delivers:
         "cluster-tests/gateways/contract openclaw --sample delivery:",
     slow_openclaw_protects_guests:
@@ -53,6 +53,4 @@ script_tests! {
         "cluster-tests/gateways/contract openclaw --crabline",
     slow_the_previous_nanobot_keeps_it:
         "cluster-tests/gateways/contract nanobot/0.3.5 --quick --without disk",
-    slow_the_previous_openclaw_keeps_it:
-        "cluster-tests/gateways/contract openclaw/2026.9.5 --sample --quick",
 }

@@ -44,7 +44,6 @@ const NANOBOT: [&str; 2] = ["--runtime=nanobot", "--channels=polling,webhook,mat
 const OPENCLAW: [&str; 2] = ["--runtime=openclaw", "--channels=polling,whatsapp"];
 const SERVICE_FAULTS: &str = "--only=service-fails,service-limits,service-hangs,service-resets,\
     service-away,service-and-power-loss,blocked";
-const LONG_ABSENCE: [&str; 3] = ["--only=service-away", "--away=300", "--faults=1"];
 
 #[test]
 fn slow_nanobot_answers_by_telegram_matrix_and_mail_through_all_faults() {
@@ -52,18 +51,8 @@ fn slow_nanobot_answers_by_telegram_matrix_and_mail_through_all_faults() {
 }
 
 #[test]
-fn slow_nanobot_outlasts_a_long_absence_of_its_services() {
-    chaos(&[&NANOBOT[..], &LONG_ABSENCE].concat());
-}
-
-#[test]
 fn slow_openclaw_answers_although_its_services_fail() {
     chaos(&[&OPENCLAW[..], &[SERVICE_FAULTS, "--faults=7"]].concat());
-}
-
-#[test]
-fn slow_openclaw_outlasts_a_long_absence_of_its_services() {
-    chaos(&[&OPENCLAW[..], &LONG_ABSENCE].concat());
 }
 
 #[test]

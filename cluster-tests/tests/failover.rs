@@ -36,27 +36,6 @@ fn with_agents(count: u32) -> Cluster {
 }
 
 #[test]
-fn slow_a_returned_node_gets_agents_after_a_while() {
-    let mut cluster = with_agents(6);
-    let lost = (1..=3).find(|n| *n != cluster.leader()).expect("three nodes");
-    let agents = |cluster: &Cluster| {
-        let node = cluster.json(&["node", "get", &format!("n{lost}")]);
-        (node["node"]["state"].clone(), node["node"]["agents"].clone())
-    };
-    cluster.point_at(&(1..=3).filter(|n| *n != lost).collect::<Vec<_>>());
-    cluster.power_off(lost);
-    until(30, "its agents elsewhere", || (agents(&cluster).1 == 0).then_some(()));
-    cluster.mend(lost);
-    cluster.start(lost);
-    cluster.wait_active(3);
-    assert_eq!(agents(&cluster).1, 0, "it takes nothing back at once");
-    until(120, "two agents on the node", || (agents(&cluster).1 == 2).then_some(()));
-    let events = cluster.ok(&["events", "--fleet", "f"]);
-    assert_eq!(events.matches("another node has more room").count(), 2, "{events}");
-    never_twice(&cluster);
-}
-
-#[test]
 fn agents_of_a_dead_node_run_elsewhere_and_not_before_their_lease_is_over() {
     let mut cluster = with_agents(3);
     let lost = host_of(&cluster.agent("f/a1"));

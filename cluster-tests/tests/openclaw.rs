@@ -16,8 +16,6 @@ script_tests! {
     the_rules_for_guests_hold: "cluster-tests/gateways/openclaw/play guests.test",
     stored_conversations_are_read: "cluster-tests/gateways/openclaw/play conversations.test",
     whatsapp_survives_two_cuts: "cluster-tests/gateways/openclaw/play whatsapp-cuts 2",
-    slow_whatsapp_survives_ten_cuts:
-        "cluster-tests/gateways/openclaw/play whatsapp-cuts 10 ${FLEET_SEED:-1}",
     slow_features_work_with_lazy_imports: "cluster-tests/gateways/openclaw/play features",
     slow_a_gateway_is_frozen_locked_and_shared: "cluster-tests/gateways/test-openclaw --long",
 }

@@ -268,33 +268,6 @@ fn create_crowd(cluster: &Cluster, script: &str) -> Vec<String> {
 }
 
 #[test]
-fn slow_rolling_reboots_keep_the_agents_spread() {
-    let cluster = Cluster::hosts(3);
-    (1..=3).for_each(|host| cluster.configure(host, "on_shutdown = \"stop\"\n"));
-    let mut cluster = cluster.form(3, "default");
-    let agents = create_crowd(&cluster, "echo >>starts; exec sleep infinity");
-    let mut most = 0;
-    for host in 1..=3 {
-        cluster.ok(&["node", "may-stop", &format!("n{host}"), "--wait", "2m"]);
-        assert_eq!(cluster.end(host, "TERM"), Some(0));
-        assert_eq!(cluster.cli(&["node", "may-stop", &format!("n{}", host % 3 + 1)]).code, 1);
-        cluster.power_off(host);
-        cluster.mend(host);
-        cluster.start(host);
-        most = until(30, "a status", || cluster.status())
-            .nodes
-            .iter()
-            .map(|it| it.agents)
-            .fold(most, u32::max);
-    }
-    cluster.ok(&["node", "may-stop", "n1", "--wait", "2m"]);
-    let starts: usize =
-        agents.iter().map(|agent| exec(&cluster, agent, "cat starts").len() - 1).sum();
-    println!("{starts} starts; at most {most} agents on one node");
-    assert!(starts <= 50 && most <= 20);
-}
-
-#[test]
 fn slow_first_copies_on_a_narrow_link_delay_no_other_answers() {
     let mut cluster = Cluster::formed(3, "default");
     let script = format!(

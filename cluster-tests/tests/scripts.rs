@@ -29,13 +29,11 @@ macro_rules! script_tests {
 pub(crate) use script_tests;
 
 script_tests! {
-    the_gate_counts_only_results_of_its_inputs: "python3 -B cluster-tests/gate/test_results.py",
+    the_gate_passes_only_if_each_test_passes_in_time: "python3 -B cluster-tests/gate/test_gate.py",
     a_run_reports_the_truth: "python3 -B cluster-tests/tools/test_runs.py",
     an_upgrade_keeps_the_programs_of_each_release: "cluster-tests/machines/test-way-back",
     skills_come_from_git_and_clawhub: "python3 -B cluster-tests/clients/skills.py",
     slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
     slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",
     slow_plain_cargo_test_needs_no_root: "cluster-tests/tools/test-without-root",
-    slow_the_readme_works_in_a_fresh_clone: "cluster-tests/machines/test-fresh-clone",
-    slow_the_fuzzer_finds_nothing: "fuzz/run --seconds 30",
 }

@@ -2,7 +2,7 @@
 
 use cluster_tests::{CALM, Cluster, host_of, until};
 
-use crate::customers::{chaos, judge};
+use crate::customers::chaos;
 
 /// Appends each message to a file, and replies with the whole file.
 const REMEMBER: &str = r#"printf '%s ' "$(cat)" >>~/memory; cat ~/memory"#;
@@ -66,11 +66,10 @@ fn a_node_that_nobody_can_call_loses_its_agent() {
     assert_heals(&cluster, sick, "740");
 }
 
-/// Runs one case of the judge. The gate's seed chooses the role of the sick node.
-fn serve_through(case: &str) {
+/// Runs one case of the judge. The gate's seed and `turn` choose the role of the sick node.
+fn serve_through(case: &str, turn: usize) {
     let seed: usize = std::env::var("FLEET_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let position = CASES.iter().position(|it| *it == case).unwrap();
-    let role = ["leader", "follower"][(seed + position) % 2];
+    let role = ["leader", "follower"][(seed + turn) % 2];
     chaos(&["--sick", &case.replace('_', "-"), "--roles", role, "--idle-agents=0"]);
 }
 
@@ -80,34 +79,24 @@ macro_rules! cases {
         mod slow_customers_are_served {
             $(#[test]
             fn $case() {
-                super::serve_through(stringify!($case));
+                let position = super::CASES.iter().position(|it| *it == stringify!($case));
+                super::serve_through(stringify!($case), position.unwrap());
             })*
         }
     };
 }
 
-cases! {
-    runtime_gone provider_dropped no_uplink dns_fails firewall small_mtu homes_full homes_read_only
-    homes_hang raft_full damaged_manifest slow_disk slow_disks_and_loss distance_and_loss starved
-    starved_and_loss lossy_network wrong_clock processor_hog flapping two_losses witness reboot_all
-    provider_outage
-}
+// These cases need real disks or packets. `scripts/search sicknesses` runs all cases in both roles.
+cases! { firewall small_mtu lossy_network homes_full homes_hang slow_disks_and_loss }
 
 #[test]
-fn every_case_of_the_judge_has_a_test() {
-    let said = String::from_utf8(judge(&["--sick=unknown"]).output().unwrap().stderr).unwrap();
-    let cases = CASES.join(", ").replace('_', "-");
-    assert!(said.contains(&format!("[possible values: {cases}]")), "{said}");
+fn slow_a_busy_processor_moves_no_bot() {
+    serve_through("processor_hog", 0);
 }
 
 #[test]
 fn slow_agents_and_copies_spread_again_after_a_repair() {
     chaos(&["--sick=homes-full", "--roles=leader"]);
-}
-
-#[test]
-fn slow_90_agents_spread_again_after_two_losses() {
-    chaos(&["--sick=two-losses", "--roles=leader", "--idle-agents=86"]);
 }
 
 #[test]

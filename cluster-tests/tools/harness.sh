@@ -35,17 +35,23 @@ install_tools() {
 } >/dev/null
 
 install_tools_of_gate() {
-  local tool
   install_tools all
   install_runtimes_of_tests "${command_line_runtimes[@]}"
   install_backup_servers
-  install_litellm
   cluster-tests/tools/install-chat-servers
-  for tool in llama.cpp smollm2 minilm wheels npm-cache whisper crabline; do cluster-tests/tools/install-model-tool $tool; done
+  cluster-tests/tools/install-model-tool whisper
+  need prometheus prometheus --no-install-recommends
+} >/dev/null
+
+# Installs what only the slow tests outside the gate need.
+install_tools_of_search() {
+  local tool
+  install_litellm
+  for tool in llama.cpp smollm2 minilm wheels npm-cache crabline; do cluster-tests/tools/install-model-tool $tool; done
   for tool in nanobot/0.3.5 openclaw/2026.9.5; do cluster-tests/gateways/contract $tool --install; done
   need etcd-server etcd
-  need prometheus prometheus --no-install-recommends
   need tmux tmux
+  need libreoffice-calc-nogui /usr/lib/libreoffice/program/libsclo.so --no-install-recommends
 } >/dev/null
 
 # Installs the S3 and SSH servers and the newer restic of the slow backup tests into the build folder.

@@ -34,7 +34,7 @@ fn main() -> Result<ExitCode> {
     report::add("tests.tsv", &format!("{name}\tunfinished\t0\t0"));
     let counter: Option<Counter> = count_processor_time();
     let began: Instant = Instant::now();
-    let status: ExitStatus = test.env(report::TEST_VARIABLE, name).status()?;
+    let status: ExitStatus = test.status()?;
     let wall: f64 = began.elapsed().as_secs_f64();
     let nanoseconds: u64 = counter.and_then(|mut it| it.read().ok()).unwrap_or(0);
     let processor: f64 = Duration::from_nanos(nanoseconds).as_secs_f64();

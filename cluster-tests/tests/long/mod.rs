@@ -1,4 +1,4 @@
-//! Tests that are too slow for every run. `scripts/gate` runs them.
+//! Tests that are too slow for every run. `scripts/gate` or `scripts/search` runs them.
 
 mod allowed_hosts;
 mod approvals;

@@ -1,6 +1,6 @@
 //! Model routes under load, and with a real LiteLLM behind them.
 //!
-//! `FLEET_LITELLM` names the installation, which `scripts/gate` makes.
+//! `FLEET_LITELLM` names the installation, which `scripts/search` makes.
 
 use std::{fs, thread, time::Duration};
 

@@ -67,8 +67,7 @@ pub fn run_program(root: &Path, program: &str, args: &[String]) -> Result<()> {
 /// planted mistakes of this build.
 pub fn nextest(root: &Path, chosen: &[&str]) -> Result<()> {
     let built: PathBuf = build(root)?;
-    let is_long: bool =
-        chosen.windows(2).any(|pair| matches!(pair, ["--profile", "long" | "alone"]));
+    let is_long: bool = chosen.windows(2).any(|pair| pair == ["--profile", "long"]);
     let runner: String = format!("target.'cfg(unix)'.runner = [{:?}]", built.join("timed"));
     let programs: PathBuf = env::var_os("FLEET_BIN_DIR")
         .filter(|folder| is_long && !folder.is_empty())

@@ -167,11 +167,11 @@ fn convert(folder: &Path, filter: &str) {
         .env("HOME", folder)
         .env("LC_ALL", "C.UTF-8")
         .status();
-    assert!(status.expect("scripts/gate --build installs LibreOffice").success());
+    assert!(status.expect("scripts/search tests installs LibreOffice").success());
 }
 
 #[test]
-#[ignore = "needs LibreOffice, which scripts/gate installs"]
+#[ignore = "needs LibreOffice, which scripts/search installs"]
 fn slow_2000_cells_are_what_libreoffice_shows() {
     let seed = std::env::var("CELL_SEED").map_or(1, |it| it.parse().unwrap());
     let cells = generated_cells(2_000, seed);
