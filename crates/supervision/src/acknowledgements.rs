@@ -237,21 +237,10 @@ impl Acknowledgements {
         self.is_untold &= !self.is_kept_by_list(self.released);
     }
 
-    /// Forgets the list, because the log may have another one.
-    pub fn forget_list(&mut self) {
-        self.listed = None;
-    }
-
     /// Returns whether an acknowledgement has left that a listed node may lack. The node must store
     /// that fact first.
     pub fn is_untold(&self) -> bool {
         self.is_untold
-    }
-
-    /// Returns whether the latest list is empty, or acknowledgements have left behind its back.
-    pub fn is_uncopied(&self) -> bool {
-        self.is_untold
-            || self.proposed.as_ref().or(self.listed.as_ref()).is_some_and(BTreeSet::is_empty)
     }
 
     /// Returns whether the list is unknown, or lacks a keeper.

@@ -21,8 +21,7 @@ impl Api {
         node: &mut UpNode,
         request: DownloadHomeRequest,
     ) -> Result<Response<DownloadHomeResponse>, Status> {
-        let relays: Vec<UpNode> = self.raft.read(|state| UpNode::relays(&self.identity, state));
-        // A voter of release 0.3.0 counts as a worker, because it cannot unfold a HOME.
+        let relays: Vec<UpNode> = self.raft.read(|state| UpNode::voters(&self.identity, state));
         if relays.iter().any(|voter| voter.id == node.id) {
             return node.client.download_home(request).await;
         }

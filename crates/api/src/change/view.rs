@@ -24,7 +24,7 @@ pub(super) fn number_at(state: &State, fleet: &FleetName, revision: Revision) ->
 impl Api {
     pub(super) fn host_view<'a>(&'a self, state: &'a State) -> HostView<'a> {
         let Self { observed, copies, leases, meters, runtimes, .. } = self;
-        HostView { state, observed, copies, leases, meters, runtimes, rules: self.raft.rules() }
+        HostView { state, observed, copies, leases, meters, runtimes }
     }
 
     /// Returns the changes for which `is_shown` returns true, sorted by number.

@@ -24,7 +24,7 @@ use crate::{
         forwarding::{Destination, ForwardedCall, Forwarder},
         methods::Answerer,
     },
-    proposer::{AUDIT, Proposer, has_audit, not_leader},
+    proposer::{AUDIT, Proposer, not_leader},
 };
 
 /// Longest time to wait for the leader.
@@ -164,9 +164,6 @@ impl LeaderLink {
 
     async fn commit(&self, request: RecordAccessRequest) -> Result<(), Status> {
         let (raft, proposer) = self.voter()?;
-        if !raft.read(has_audit) {
-            return Ok(());
-        }
         let subjects = request.subjects.into_iter().collect();
         let fields = request.fields.into_iter().collect();
         let note = AuditNote::new(&request.caller, &request.action, &subjects, &fields);

@@ -2,7 +2,7 @@
 //!
 //! Otherwise a fleet that has used the id `deploy-1` would make that call of another fleet fail.
 
-use fleet_core::{State, rules::RULES_OF_SHARES};
+use fleet_core::State;
 use fleet_proto::resource::parse_request_id;
 use fleet_types::{FleetName, RequestId, limits::REQUEST_ID_BYTES_MAX};
 use sha2::{Digest, Sha256};
@@ -13,11 +13,12 @@ tokio::task_local! {
     pub(super) static NAMESPACE: Option<FleetName>;
 }
 
-/// Returns whether a fleet's call keeps its id as stated, because a leader of an older release may
-/// get its repeat, or has stored its first attempt.
+/// Returns whether a fleet's call keeps its id as stated, because the state has its first attempt
+/// under that id. Releases before 0.7.0 stored all ids so.
 pub(super) fn stays_plain(state: &State, stated: &str) -> bool {
-    let is_stored = |id: RequestId| id.fleet().is_none() && state.requests().contains_key(&id);
-    state.rules() < RULES_OF_SHARES || stated.parse().is_ok_and(is_stored)
+    stated
+        .parse()
+        .is_ok_and(|id: RequestId| id.fleet().is_none() && state.requests().contains_key(&id))
 }
 
 /// Returns the id under which the cluster remembers the call that this task answers.

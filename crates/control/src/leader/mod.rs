@@ -48,7 +48,7 @@ use self::{
         signs, voters,
     },
     driver::{Driver, Duty, Rhythm, Topic},
-    homes::{backups, copies, lists, uncopied},
+    homes::{backups, copies, lists},
     hosting::{purges, usage},
     rollouts::changes,
 };
@@ -123,7 +123,6 @@ impl Leader {
         self.start(loops, moves::RHYTHM, moves::run);
         self.start(loops, copies::RHYTHM, copies::run);
         self.start(loops, lists::RHYTHM, lists::run);
-        self.start(loops, uncopied::RHYTHM, uncopied::run);
         self.start(loops, relocation::RHYTHM, relocation::run);
         self.start(loops, changes::RHYTHM, changes::run);
         self.start(loops, backups::RHYTHM, backups::run);

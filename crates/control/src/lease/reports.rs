@@ -27,8 +27,6 @@ pub(crate) struct Reports {
     pub(crate) disk_failed: Notify,
     /// The latest renewal of each node, with the time of its receipt.
     renewals: Mutex<BTreeMap<NodeId, (Instant, RenewRequest)>>,
-    /// Signals a renewal that names overdue acknowledgements.
-    pub(crate) overdue: Notify,
     /// The latest call of each node that the leader's task has not taken yet.
     lists: Mutex<BTreeMap<u64, ListCall>>,
     /// Signals such a call.
@@ -54,9 +52,6 @@ impl Reports {
             .lock()
             .expect("no holder panics")
             .insert(node, (Instant::now(), request.clone()));
-        if !request.overdue_agents.is_empty() {
-            self.overdue.notify_one();
-        }
         self.failed_disks.lock().expect("no holder panics").remove(&node);
     }
 

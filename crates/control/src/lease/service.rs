@@ -13,7 +13,7 @@ use std::{
 };
 
 use fleet_client::{Identity, connect_node};
-use fleet_core::{NodeStatus, rules::RULES_OF_COPY_LISTS};
+use fleet_core::NodeStatus;
 use fleet_mutants::{Mutant, note_round, planted, takes_earlier_round};
 use fleet_proto::{
     error::status,
@@ -157,9 +157,7 @@ impl LeaseService for Service {
         let hold = hold.filter(|_| hold_now().is_some_and(|(now, _)| now == hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
         self.leases.reports.note_renewal(node, &request);
-        let has_lists: bool = raft.rules() >= RULES_OF_COPY_LISTS;
-        let grant =
-            RenewResponse { nonce, epoch: epoch.0, lease_ms, has_lists, ..Default::default() };
+        let grant = RenewResponse { nonce, epoch: epoch.0, lease_ms, has_lists: true };
         Ok(Response::new(grant))
     }
 

@@ -109,8 +109,6 @@ struct Tables {
     are_keepers_available: bool,
     /// Time of the leader's latest call about HOMEs.
     called: Instant,
-    /// Number of the renewals that this node has begun.
-    renewals: u64,
 }
 
 impl Tables {
@@ -132,8 +130,8 @@ pub struct Demands {
     started: Instant,
     /// Signals that a list in the log should change.
     list_wanted: Notify,
-    /// The latest grant of the node's lease, with the number of its renewal.
-    grant: watch::Sender<Option<(Grant, u64)>>,
+    /// The latest grant of the node's lease.
+    grant: watch::Sender<Option<Grant>>,
 }
 
 /// Forgets an acknowledgement whose caller has gone.
@@ -175,7 +173,6 @@ impl Demands {
             // A daemon that has just started expects that the leader names keepers soon.
             are_keepers_available: true,
             called: Instant::now(),
-            renewals: 0,
         };
         Self {
             ask,

@@ -35,14 +35,12 @@ pub struct Grant {
     pub epoch: Epoch,
     /// The voter that has answered, with the address of its lease port.
     pub voter: (NodeId, String),
-    /// True if the log can store lists of keepers.
-    pub has_lists: bool,
 }
 
 /// Takes part in the renewals of the lease, which go on while the node takes no calls.
 pub trait LeaseListener: Send + Sync {
-    /// Adds the news about acknowledgements to a request, which `is_own` or that of another class.
-    fn describe(&self, request: &mut RenewRequest, is_own: bool);
+    /// Returns the time by which the leader's regular call to this node is late, in milliseconds.
+    fn uncalled_ms(&self) -> u64;
 
     /// Learns that the latest request for the node's own lease is granted.
     fn follow(&self, grant: Grant);
@@ -183,7 +181,7 @@ impl Renewal {
                     unanswered.clear();
                     self.take(epoch, grant);
                     if is_own {
-                        self.answers.follow(Grant { epoch, voter, has_lists: grant.has_lists });
+                        self.answers.follow(Grant { epoch, voter });
                     }
                 }
                 Answer::Refused => {
@@ -205,10 +203,8 @@ impl Renewal {
     }
 
     fn request(&self, epoch: Epoch, nonce: u64) -> RenewRequest {
-        let mut request =
-            RenewRequest { node_id: self.node.0, epoch: epoch.0, nonce, ..RenewRequest::default() };
-        self.answers.describe(&mut request, self.guard.class() == AgentClass::Strict);
-        request
+        let uncalled_ms: u64 = self.answers.uncalled_ms();
+        RenewRequest { node_id: self.node.0, epoch: epoch.0, nonce, relayed: false, uncalled_ms }
     }
 
     /// Tells all members why this node does not renew. Waits for no answer, because the next period

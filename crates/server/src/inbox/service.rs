@@ -17,7 +17,6 @@ use fleet_control::{
 use fleet_core::{
     Agent, Desired, Lifecycle, Operation, Request as Idempotency, Role, State,
     commands::{CountWebhooks, StoreWebhook},
-    rules::RULES_OF_WEBHOOKS,
 };
 use fleet_host::rules::public_port;
 use fleet_proto::{
@@ -209,12 +208,8 @@ impl Service {
         let key: Option<Idempotency> = idempotency(&call.request_id)?;
         let mut count: CountWebhooks = get_failures(call.failures.unwrap_or_default())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        // Write nothing new during an upgrade, so that the voters can still go back.
-        let is_upgraded: bool = self.api.raft.read(|state| {
-            count.agents.retain(|id, _| state.agent(id).is_some());
-            state.node_before_rules(RULES_OF_WEBHOOKS).is_none()
-        });
-        if count.agents.is_empty() || !is_upgraded {
+        self.api.raft.read(|state| count.agents.retain(|id, _| state.agent(id).is_some()));
+        if count.agents.is_empty() {
             return Ok(());
         }
         let admitted: Result<(), fleet_core::Rejection> =

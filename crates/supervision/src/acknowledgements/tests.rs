@@ -113,6 +113,6 @@ fn an_agent_that_acknowledges_alone_owes_the_log_that_fact() {
     for mut all in [all, Acknowledgements::untold()] {
         assert_eq!(propose(&mut all, 0), Some(vec![]));
         all.commit();
-        assert!(!all.is_untold() && all.is_uncopied());
+        assert!(!all.is_untold() && all.listed.as_ref().is_some_and(|list| list.is_empty()));
     }
 }

@@ -165,18 +165,18 @@ impl ScriptedHost {
                 }
                 self.connected().await;
                 self.report_disk(voters[0].1.clone()).await;
-                let mut request = RenewRequest {
+                let request = RenewRequest {
                     node_id: self.me.node.0,
                     epoch,
                     nonce,
-                    ..RenewRequest::default()
+                    relayed: false,
+                    uncalled_ms: self.demands.uncalled_ms(),
                 };
-                self.demands.describe(&mut request, true);
                 (Instant::now(), ask(voters, &request).await)
             };
             let Ok((asked, Some(granted))) = timeout_at(deadline, asking).await else { return };
             let voter = voters[0].0.clone();
-            self.demands.follow(Grant { epoch: Epoch(epoch), voter, has_lists: granted.has_lists });
+            self.demands.follow(Grant { epoch: Epoch(epoch), voter });
             self.leased.send_replace(true);
             deadline = asked + Duration::from_millis(LeaseTiming::holder_ms_of(granted.lease_ms));
             let left: Duration = deadline.saturating_duration_since(Instant::now());

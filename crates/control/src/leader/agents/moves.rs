@@ -7,8 +7,7 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, Evidence, Operation, RULES_OF_HOME_COPIES, Schedulable, State,
-    accepts_agents,
+    Agent, Cause, EvictAgents, Evidence, Operation, Schedulable, State, accepts_agents,
     scheduler::{
         moves::{self, Facts, Plan},
         rebalance::Arriving,
@@ -226,16 +225,14 @@ impl Mover {
         let has_plans: bool = !plan.moves.is_empty();
         let awaits_node: bool = !plan.waits.is_empty() && !facts.silent.is_empty();
         let patient = self.waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
-        let has_copies: bool = leader.raft.rules() >= RULES_OF_HOME_COPIES;
         let mut delays: Vec<(Cause, AgentId, Delay)> = Vec::new();
         plan.moves.retain(|(cause, eviction)| {
             // An agent without a next node leaves at once, because its drain is overdue.
             let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else {
                 return true;
             };
-            let delay =
-                has_copies.then(|| self.prepare(leader, state, &patient, (*cause, agent, to)));
-            delay.flatten().map(|why| delays.push((*cause, agent.id.clone(), why))).is_none()
+            let delay = self.prepare(leader, state, &patient, (*cause, agent, to));
+            delay.map(|why| delays.push((*cause, agent.id.clone(), why))).is_none()
         });
         delays.extend(plan.waits.drain(..).map(|(cause, id, why)| (cause, id, Delay::Plan(why))));
         *leader.observed.moves.delays() = delays;

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use fleet_core::{
-    MoveRule, Operation, RULES_OF_HOME_COPIES, State, is_failover_allowed,
-    scheduler::pending::place,
-};
+use fleet_core::{MoveRule, Operation, State, is_failover_allowed, scheduler::pending::place};
 use futures::FutureExt;
 use tokio::time::Instant;
 
@@ -47,13 +44,12 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut paused = Some(Instant::now());
     let patience = Duration::from_millis(leader.timers.node_return_ms);
     loop {
-        let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
         let place = leader.raft.read(|state| {
             state.unplaced().next()?;
             let suspected = leader.leases.suspected_lost(state, &leader.timing);
-            let homes = has_copies.then(|| leader.copies.known(state, state.unplaced()));
+            let homes = leader.copies.known(state, state.unplaced());
             let paused = must_wait(state, suspected.len(), &mut paused, patience);
-            let place = place(state, homes.as_ref(), MOVES_MAX, paused);
+            let place = place(state, Some(&homes), MOVES_MAX, paused);
             let is_empty = place.moves.is_empty() && place.homes.waiting.is_empty();
             (!is_empty).then_some(place)
         });

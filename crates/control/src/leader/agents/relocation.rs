@@ -5,7 +5,6 @@ use std::time::Duration;
 use fleet_core::{
     Agent, Operation, State,
     commands::NoteTroubles,
-    rules::{RULES_OF_OUTCOMES, RULES_OF_TROUBLES},
     scheduler::{
         condition::Reason,
         relocation::{self, Decisions, Facts, Relocation, Service},
@@ -43,7 +42,7 @@ fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisi
         now: clock::cluster_now(),
         steady_ms: clock::raw_ms(),
         failing_ms: leader.timers.failing_after_ms,
-        is_stored: leader.raft.rules() >= RULES_OF_TROUBLES,
+        is_stored: true,
         service: &|agent| service(leader, state, agent),
         setbacks: &leader.copies.ways().setbacks,
     };
@@ -66,9 +65,6 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut next = Next::Poll(PAUSE);
     loop {
         duty.rest(next).await;
-        if leader.raft.rules() < RULES_OF_OUTCOMES {
-            continue;
-        }
         let Decisions { bans, notes, failures, is_waiting } =
             leader.raft.read(|state| decide(&leader, state, &mut relocation));
         let notes = notes.chunks(EVICTIONS_MAX).map(|it| NoteTroubles { notes: it.to_vec() });

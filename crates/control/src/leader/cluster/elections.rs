@@ -14,8 +14,7 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty, term: u64) {
     let news = NodeNews::Elected { term };
     let record = Operation::RecordNews(RecordNews { node: leader.raft.id(), news });
     // The first leader of a cluster is elected before the state has its node.
-    while leader.proposer.allows(&record)
-        && leader.raft.read(|state| state.nodes().contains_key(&leader.raft.id()))
+    while leader.raft.read(|state| state.nodes().contains_key(&leader.raft.id()))
         && let Err(status) = duty.wait(leader.proposer.submit(record.clone())).await
     {
         duty.fail(fleet_client::cause(&status));

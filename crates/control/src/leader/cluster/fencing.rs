@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use fleet_core::{
-    Evidence, HoldChange, HoldNode, Node, NodeStatus, Operation, RULES_OF_DESCENT,
-    RULES_OF_HOME_COPIES,
+    Evidence, HoldChange, HoldNode, Node, NodeStatus, Operation,
     scheduler::failover::{self, KnownAt},
 };
 use fleet_mutants::{Mutant, planted};
@@ -88,18 +87,14 @@ async fn fence(leader: &Leader, duty: &mut Duty, overdue: OverdueNode) {
     duty.wait(leader.copies.refresh_after_loss(others)).await;
     loop {
         let evidence = Evidence::LeaseExpired { waited_ms };
-        let has_copies = leader.raft.rules() >= RULES_OF_HOME_COPIES;
-        let (mut fence, agents) = leader.raft.read(|state| {
+        let (fence, agents) = leader.raft.read(|state| {
             let suspected = leader.leases.suspected_lost(state, &leader.timing).len();
             let lost = state.placed_on(node).chain(state.unplaced());
-            let homes = has_copies.then(|| leader.copies.known(state, lost));
-            let homes = homes.as_ref().map(|homes| KnownAt { homes, left });
+            let homes = leader.copies.known(state, lost);
+            let homes = Some(KnownAt { homes: &homes, left });
             let fence = failover::fence(state, node, epoch, evidence, reach, suspected, homes);
             (fence, state.placed_on(node).len())
         });
-        if leader.raft.rules() < RULES_OF_DESCENT {
-            fence.left = Timestamp(0);
-        }
         let paused = fence.paused;
         let operation = Operation::FenceNode(fence);
         match duty.wait(leader.proposer.submit(operation)).await {

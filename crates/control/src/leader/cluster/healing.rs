@@ -13,7 +13,6 @@ use fleet_core::{
     Agent, Node, NodeStatus, Operation, Role, State,
     commands::RevokeLease,
     model::BotChannel,
-    rules::RULES_OF_HEALING,
     scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
 };
 use fleet_definition::config_merge;
@@ -224,9 +223,6 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         let disk_failed =
             sleep(duty.pause()).then(|()| leader.leases.reports.disk_failed.notified());
         duty.rest_or(Next::poll_if(is_waiting, PAUSE), disk_failed).await;
-        if leader.raft.rules() < RULES_OF_HEALING {
-            continue;
-        }
         let pass = leader.raft.read(|state| decide(&leader, state, &mut pending));
         is_waiting = pass.is_waiting || leader.links.probes.are_suspicious();
         let commits = pass.operations.into_iter().map(|operation| commit(&leader, operation));

@@ -13,7 +13,6 @@ use fleet_client::{Identity, cause, connect_node};
 use fleet_core::{
     Operation, Role, SealedPlace, State,
     commands::{Reseal, Resealed},
-    rules::RULES_OF_NEW_KEYS,
 };
 use fleet_proto::{
     error::status,
@@ -229,18 +228,16 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut exchanged: Option<(Voters, Vec<SealingKey>)> = None;
     let mut resealed: [u8; 32] = secrets.agent_token_key;
     loop {
-        if raft.rules() >= RULES_OF_NEW_KEYS {
-            let present: Option<(Voters, Vec<SealingKey>)> =
-                Some((raft.read(voters), keyring.to_wire()));
-            if present != exchanged && duty.wait(replacement.exchange()).await.is_ok() {
-                exchanged = present;
-            }
-            let current: [u8; 32] = keyring.current();
-            if current != resealed {
-                match duty.wait_long(RESEALING_MAX, replacement.reseal_all()).await {
-                    Ok(_) => resealed = current,
-                    Err(status) => duty.fail(cause(&status)),
-                }
+        let present: Option<(Voters, Vec<SealingKey>)> =
+            Some((raft.read(voters), keyring.to_wire()));
+        if present != exchanged && duty.wait(replacement.exchange()).await.is_ok() {
+            exchanged = present;
+        }
+        let current: [u8; 32] = keyring.current();
+        if current != resealed {
+            match duty.wait_long(RESEALING_MAX, replacement.reseal_all()).await {
+                Ok(_) => resealed = current,
+                Err(status) => duty.fail(cause(&status)),
             }
         }
         // Keys are not in the log, so no topic announces them.

@@ -58,9 +58,7 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty, term: u64) {
             let length_ms: u64 = outage.length_ms;
             tracing::warn!(length_ms, "the cluster had no majority for longer than a lease");
             let record: Operation = Operation::RecordOutage(outage);
-            while leader.proposer.allows(&record)
-                && let Err(status) = duty.wait(leader.proposer.submit(record.clone())).await
-            {
+            while let Err(status) = duty.wait(leader.proposer.submit(record.clone())).await {
                 duty.fail(fleet_client::cause(&status));
                 sleep(RETRY).await;
             }

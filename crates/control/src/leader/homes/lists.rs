@@ -9,7 +9,6 @@ use std::{
 use fleet_core::{
     Agent, Lifecycle, Operation, ReportHomesLost, State,
     commands::{NewList, NewerState, NoteNewerStates, SetCopyLists},
-    rules::RULES_OF_COPY_LISTS,
     scheduler::{
         healing::may_fence,
         lists::{Setback, VERDICT_MAX_MS, rules_out_fence, unchecked_keepers},
@@ -78,9 +77,6 @@ impl Leader {
 
     /// Acts on each HOME that is behind a copy, if `node` has reported one of the two.
     pub(in crate::leader) async fn record_setbacks(&self, node: NodeId) -> Result<(), Status> {
-        if self.raft.rules() < RULES_OF_COPY_LISTS {
-            return Ok(());
-        }
         if self.raft.read(|state| self.copies.setbacks(state, node).is_empty()) {
             return Ok(());
         }

@@ -188,10 +188,7 @@ impl Ledger {
     }
 
     /// Forgets the reports that the state has, and returns commands that store the others.
-    ///
-    /// Unless all voters `know_bills`, the commands have only the basic counts. The other figures
-    /// stay here until the upgrade has ended.
-    pub(in crate::leader) fn news(&self, state: &State, know_bills: bool) -> Vec<RecordUsage> {
+    pub(in crate::leader) fn news(&self, state: &State) -> Vec<RecordUsage> {
         let first: Day = state.first_usage_day();
         let is_new = |report: &Usage| -> bool {
             state.usage().get(&(report.day, report.agent.clone())).is_none_or(|stored| {
@@ -203,19 +200,15 @@ impl Ledger {
         let mut books: MutexGuard<'_, Books> = self.books();
         books.earlier.retain(|fleet, _| state.fleets().contains_key(fleet));
         books.uncommitted.retain(|_, report| report.day >= first && is_new(report));
-        let reports = books.uncommitted.values().filter_map(|it| match know_bills {
-            true => Some(it.clone()),
-            false => Some(it.basic()).filter(is_new),
-        });
         let mut commands: Vec<RecordUsage> = Vec::new();
         let mut rows: usize = 0;
-        for report in reports {
+        for report in books.uncommitted.values().cloned() {
             rows += report.rows();
             match commands.last_mut().filter(|_| rows <= USAGE_ROWS_MAX) {
                 Some(command) => command.usage.push(report),
                 None => {
                     rows = report.rows();
-                    commands.push(RecordUsage { usage: vec![report], keeps_months: know_bills });
+                    commands.push(RecordUsage { usage: vec![report], keeps_months: true });
                 }
             }
         }
@@ -225,7 +218,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use fleet_core::{Operation, Record, model::Tally};
+    use fleet_core::{Record, model::Tally};
 
     use super::*;
 
@@ -236,16 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn old_voters_get_the_totals_and_the_models_follow_after_the_upgrade() {
+    fn a_report_is_news_until_the_state_has_it() {
         let (ledger, report) = (Ledger::default(), report("2026-12-02", 1, 5));
         ledger.note(&report);
-        let basic = ledger.news(&State::default(), false).remove(0);
-        assert_eq!(basic.usage[0].total().tokens(), 5);
-        let state = State::restore([Record::Usage(basic.usage[0].clone())]);
-        assert_eq!(Operation::RecordUsage(basic).min_rules(), 9);
-        assert_eq!(ledger.news(&state, false), []);
-        assert_eq!(ledger.news(&state, true)[0].usage[0], report);
-        assert_eq!(ledger.news(&State::restore([Record::Usage(report)]), true), []);
+        assert_eq!(ledger.news(&State::default())[0].usage[0], report);
+        assert_eq!(ledger.news(&State::restore([Record::Usage(report)])), []);
     }
 
     #[test]

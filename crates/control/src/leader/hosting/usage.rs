@@ -15,7 +15,6 @@ use std::{
 use fleet_core::{
     Operation, State,
     model::{PurgeStage, Usage},
-    rules::RULES_OF_BILLS,
 };
 use fleet_proto::{
     convert::usage::parse_tally,
@@ -204,8 +203,7 @@ impl Meters {
     /// # Errors
     /// The error of the proposer. The next call repeats the sums that the state lacks.
     pub async fn commit(&self, raft: &Node, proposer: &Proposer) -> Result<(), Status> {
-        let know_bills: bool = raft.rules() >= RULES_OF_BILLS;
-        for command in raft.read(|state| self.ledger.news(state, know_bills)) {
+        for command in raft.read(|state| self.ledger.news(state)) {
             let bytes: usize = command.usage.iter().map(Usage::rows).sum::<usize>() * ROW_BYTES;
             let record: Operation = Operation::RecordUsage(command);
             proposer.commit(None, bytes, Box::new(|_| Ok(record))).await?;

@@ -57,18 +57,15 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         let is_changing = !fleets.is_empty();
         let due = fleets.into_iter().filter(|(_, runs)| *runs || look % LOOKS_FOR_STOPPED == 0);
         for (key, _) in due {
-            let (fleet, rules) = (key.0.clone(), leader.raft.rules());
+            let fleet: FleetName = key.0.clone();
             let watch = watches.entry(key).or_default();
             let operations = leader.raft.read(|state| {
                 let Leader { observed, copies, leases, meters, runtimes, .. } = &leader;
-                let hosts = HostView { state, observed, copies, leases, meters, runtimes, rules };
+                let hosts = HostView { state, observed, copies, leases, meters, runtimes };
                 let fleet = state.fleets().get(&fleet);
                 fleet.map(|fleet| next(state, fleet, watch, &hosts, &times(&leader, began)))
             });
             for operation in operations.into_iter().flatten() {
-                if !leader.proposer.allows(&operation) {
-                    continue;
-                }
                 if let Err(status) = duty.wait(leader.proposer.submit(operation)).await {
                     let status = fleet_client::cause(&status);
                     tracing::warn!(%fleet, status, "a change does not go on yet");

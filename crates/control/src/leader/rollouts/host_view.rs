@@ -5,7 +5,7 @@
 //! the API to say beforehand what a change costs.
 
 use fleet_core::{
-    Agent, AgentSpec, Cost, Definition, RULES_OF_LIVE_BOTS, RULES_OF_LIVE_CHANGES, State,
+    Agent, AgentSpec, Cost, Definition, State,
     model::Rollout,
     scheduler::change::{Exit, Hosts, Report},
 };
@@ -33,8 +33,6 @@ pub struct HostView<'a> {
     pub meters: &'a Meters,
     /// The runtimes that this node knows.
     pub runtimes: &'a Runtimes,
-    /// Newest rules version that all voters can apply.
-    pub rules: u32,
 }
 
 impl HostView<'_> {
@@ -87,17 +85,8 @@ impl HostView<'_> {
         let table = self.runtimes.get(&agent.spec.runtime).and_then(|it| it.bot.as_ref());
         // A new leader has no report yet. The host restarts a process that cannot take the edit.
         let is_live: bool = table.is_some_and(|table| table.takes_live(&old, &new))
-            && self.knows_rules(agent, RULES_OF_LIVE_BOTS)
             && self.observed.report_on(agent, |said| said.takes_bot_edits) != Some(false);
         if is_live { Cost::Live } else { Cost::Restart }
-    }
-
-    /// Returns whether all voters and the agent's host know a version of the rules.
-    fn knows_rules(&self, agent: &Agent, rules: u32) -> bool {
-        let node = agent.placement.as_ref().and_then(|it| self.state.nodes().get(&it.node));
-        let report = node.and_then(|node| node.report.as_ref());
-        let known = self.rules.min(report.map_or(0, |report| report.rules));
-        known >= rules
     }
 }
 
@@ -139,10 +128,7 @@ impl Hosts for HostView<'_> {
 
     fn reload_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
         let cost = self.secrets_cost(agent, old, new).max(self.config_cost(agent, old, new));
-        match cost.max(self.bot_cost(agent, old, new)) {
-            Cost::Live if !self.knows_rules(agent, RULES_OF_LIVE_CHANGES) => Cost::Restart,
-            cost => cost,
-        }
+        cost.max(self.bot_cost(agent, old, new))
     }
 
     fn is_resting(&self, agent: &Agent) -> bool {

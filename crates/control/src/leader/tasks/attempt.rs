@@ -11,8 +11,6 @@ use fleet_core::{
     NodeStatus, Operation, State,
     commands::{EndAttempt, StartAttempt},
     model::{Attempt, AttemptEnd, Task, TaskArchive, TaskState, TokenCounts},
-    rules::RULES_OF_TASK_DETAILS,
-    rules::RULES_OF_TASK_FILES,
     scheduler::tasks::gives_up,
 };
 use fleet_proto::convert::storage::get_archive;
@@ -137,8 +135,7 @@ impl Follower {
         let bytes = SMALL + sealed.len();
         let is_cut = has_text && answer.is_cut;
         let revision = attempt.revision;
-        let stores_usage: bool = self.leader.raft.rules() >= RULES_OF_TASK_DETAILS;
-        let usage: Option<TokenCounts> = answer.usage.filter(|_| stores_usage).map(Into::into);
+        let usage: Option<TokenCounts> = answer.usage.map(Into::into);
         let result: Option<Box<TaskArchive>> = answer
             .archive
             .as_ref()
@@ -210,8 +207,7 @@ impl Follower {
                     let text: String = format!("the task's files are missing: {}", error.message());
                     let answer: RunAttemptResponse =
                         RunAttemptResponse { text, ..RunAttemptResponse::default() };
-                    let is_known: bool = self.leader.raft.rules() >= RULES_OF_TASK_FILES;
-                    return Some((if is_known { end } else { AttemptEnd::Failed }, answer));
+                    return Some((end, answer));
                 },
                 () = self.changed(task.id, attempt, undisturbed) => {
                     let must_stop: bool = self.standing(task.id, attempt)?.must_stop;
@@ -235,7 +231,6 @@ impl Follower {
         is_new: bool,
         is_filled: bool,
     ) -> Option<(AttemptEnd, RunAttemptResponse)> {
-        let stores_archives: bool = self.leader.raft.rules() >= RULES_OF_TASK_FILES;
         let mut request = RunAttemptRequest {
             agent: self.agent.to_string(),
             generation: attempt.generation.0,
@@ -250,7 +245,7 @@ impl Follower {
             is_filled,
             has_inputs: task.terms.inputs.is_some(),
             clean_workspace: task.terms.clean_workspace,
-            keep_seconds: if stores_archives { task.terms.keep_seconds() } else { 0 },
+            keep_seconds: task.terms.keep_seconds(),
             ..RunAttemptRequest::default()
         };
         let mut answered: Instant = Instant::now();

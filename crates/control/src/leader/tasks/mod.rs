@@ -20,7 +20,6 @@ use fleet_core::{
     Agent, Node, State,
     commands::StartAttempt,
     model::{Budget, Spent, Task},
-    rules::RULES_OF_QUEUES,
     scheduler::tasks::{Availability, find_work},
 };
 use fleet_definition::Runtimes;
@@ -62,12 +61,6 @@ fn heir_of(state: &State, runtimes: &Runtimes, task: &Task) -> Option<AgentName>
     names.retain(|name| state.may_take(&id(name), task));
     keep_session(&task.terms.session, &mut names);
     names.pop()
-}
-
-/// Returns the group for the terms of a task; none for one agent, or while a node is too old.
-fn group_of(state: &State, recipient: &Group) -> Option<Box<Group>> {
-    let has_queues: bool = state.node_before_rules(RULES_OF_QUEUES).is_none();
-    (has_queues && recipient.single().is_none()).then(|| Box::new(recipient.clone()))
 }
 
 /// The usage, read once for each fleet with a budget.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use fleet_core::{
     State,
     model::{Task, TaskState, TextKey},
-    rules::RULES_OF_TASK_FILES,
 };
 use fleet_home::task_folder::DIRECTORY;
 use fleet_proto::convert::{api::home, tasks::task_reason};
@@ -28,8 +27,8 @@ pub(super) struct Prompt {
     inputs: Option<Source>,
     /// Each earlier task with its result.
     results: Vec<(Task, Sealed)>,
-    /// Path of the task's folder; none if the agent's node has a release without such folders.
-    folder: Option<String>,
+    /// Path of the task's folder.
+    folder: String,
 }
 
 fn sealed(state: &State, key: TextKey) -> Sealed {
@@ -61,10 +60,7 @@ impl Prompt {
         let earlier = task.terms.after.iter().filter_map(|id| state.task(*id));
         let results = earlier.map(|it| (it.clone(), sealed(state, TextKey::Result(it.id))));
         let prompt = sealed(state, TextKey::Prompt(task.id.submission()));
-        let rules: Option<u32> =
-            task.attempt.and_then(|it| Some(state.nodes().get(&it.node)?.report.as_ref()?.rules));
-        let folder: Option<String> = (rules >= Some(RULES_OF_TASK_FILES))
-            .then(|| format!("{}/{DIRECTORY}/{}", home(&task.agent), task.id));
+        let folder: String = format!("{}/{DIRECTORY}/{}", home(&task.agent), task.id);
         Self { prompt, inputs: Source::of_inputs(task), results: results.collect(), folder }
     }
 
@@ -75,7 +71,7 @@ impl Prompt {
         let mut parts: Vec<String> = vec![open(self.prompt)?];
         let mut content: Vec<Content> = Vec::new();
         let size: u64 = self.results.iter().filter_map(|it| Some(it.0.result.as_ref()?.size)).sum();
-        if self.folder.is_some() && size > TASK_FILES_BYTES_MAX {
+        if size > TASK_FILES_BYTES_MAX {
             content.push(Content::Missing(format!(
                 "the earlier results have {size} bytes, and {TASK_FILES_BYTES_MAX} are allowed; \
                  follow fewer tasks"
@@ -94,12 +90,13 @@ impl Prompt {
             // An earlier release kept only a full-sized beginning, and its chains must go on.
             let is_legacy: bool =
                 task.is_cut && task.result.is_none() && result.len() + 4 > TASK_TEXT_BYTES_MAX;
-            let Some(folder) = self.folder.as_ref().filter(|_| has_succeeded && !is_legacy) else {
+            if !has_succeeded || is_legacy {
                 if is_partial || has_files {
                     parts.push("\n[the rest of this result is left out]".into());
                 }
                 continue;
-            };
+            }
+            let folder: &str = &self.folder;
             let directory: String = format!("after/{number}");
             if is_partial {
                 parts.push(format!("\n[read the whole result in {folder}/{directory}/result]"));

@@ -7,7 +7,6 @@ use fleet_core::{
     Operation, State,
     commands::{FireSchedule, SubmitTasks, SweepTasks},
     model::{Schedule, TaskTerms},
-    rules::RULES_OF_CORRECTED_TIMES,
 };
 use fleet_definition::Runtimes;
 use fleet_runtime::clock;
@@ -51,7 +50,7 @@ pub fn task_of(
         fleet: recipient.fleet.clone(),
         agents,
         terms: TaskTerms {
-            group: group_of(state, recipient),
+            group: recipient.single().is_none().then(|| Box::new(recipient.clone())),
             ..schedule.terms.of_task(&schedule.name)
         },
         sealed: schedule.terms.sealed.clone(),
@@ -127,7 +126,7 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
             let due = state.schedules().values().filter_map(|it| fire(&leader, state, it, now));
             (due.take(FIRED_MAX).collect::<Vec<_>>(), state.needs_sweep(now))
         });
-        if Instant::now() >= next_check && leader.raft.rules() >= RULES_OF_CORRECTED_TIMES {
+        if Instant::now() >= next_check {
             next_check = Instant::now() + FULL_PASS / 2;
             due.extend(corrections(&leader, now));
         }

@@ -2,16 +2,11 @@
 //!
 //! A node that takes no calls still reaches that port. One call is under way at a time, and has the
 //! lists of all agents that need a new one.
-//!
-//! While a voter runs release 0.6.0, the log has no lists. The renewals of the lease then name the
-//! agents whose lists are empty, and a granted renewal counts as the commit.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fleet_client::{Identity, connect_with_small_packets};
-use fleet_proto::lease::{
-    RenewRequest, StoreListsRequest, WantedList, lease_service_client::LeaseServiceClient,
-};
+use fleet_proto::lease::{StoreListsRequest, WantedList, lease_service_client::LeaseServiceClient};
 use fleet_runtime::clock::boot_ms;
 use fleet_types::{NodeId, limits::EVICTIONS_MAX};
 use tokio::time::{Instant, sleep, timeout};
@@ -21,9 +16,8 @@ use super::{Demand, Demands, LOOK, Run, Tables, millis};
 use crate::lease::renewal::{Grant, LeaseListener};
 
 /// Time before the end of an acknowledgement's wait at which the node gives the keeper up, in
-/// milliseconds. A renewal needs longer to bring the news into the log than a call.
+/// milliseconds.
 const LEAD_MS: u64 = 1_000;
-const LEAD_OF_RENEWALS_MS: u64 = 2_500;
 /// Pause between two calls for each agent whose list is about to change, so that the loss of a
 /// keeper takes few entries. The limits apply with and without an acknowledgement that waits.
 const PAUSE_PER_AGENT: Duration = Duration::from_millis(5);
@@ -34,29 +28,14 @@ const RETRY: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longest usual pause between two calls of the leader.
 const CALLS_PAUSE: Duration = Duration::from_secs(5);
-/// Most agents that a renewal names.
-const NAMED_MAX: usize = 200;
 
 impl LeaseListener for Demands {
-    fn describe(&self, request: &mut RenewRequest, is_own: bool) {
-        let tables: &mut Tables = &mut self.tables();
-        tables.renewals += u64::from(is_own);
-        request.uncalled_ms = millis(tables.called.elapsed().saturating_sub(CALLS_PAUSE));
-        // So a leader of release 0.6.0 relies on the copies, and not on this daemon's memory.
-        request.uncopied_agents = 1;
-        if self.has_lists() {
-            return;
-        }
-        let uncopied = tables.demands.iter().filter(|(_, it)| it.acknowledgements.is_uncopied());
-        request.overdue_agents = uncopied.map(|((agent, _), _)| agent.to_string()).collect();
-        if request.overdue_agents.len() > NAMED_MAX {
-            request.overdue_agents = vec!["*".into()];
-        }
+    fn uncalled_ms(&self) -> u64 {
+        millis(self.tables().called.elapsed().saturating_sub(CALLS_PAUSE))
     }
 
     fn follow(&self, grant: Grant) {
-        let renewal: u64 = self.tables().renewals;
-        self.grant.send_replace(Some((grant, renewal)));
+        self.grant.send_replace(Some(grant));
     }
 }
 
@@ -92,16 +71,8 @@ impl Caller {
 }
 
 impl Demands {
-    fn has_lists(&self) -> bool {
-        self.grant.borrow().as_ref().is_none_or(|(grant, _)| grant.has_lists)
-    }
-
-    fn lead_ms(&self) -> u64 {
-        if self.has_lists() { LEAD_MS } else { LEAD_OF_RENEWALS_MS }
-    }
-
     pub(super) fn announce_list(&self, demand: &Demand) {
-        if demand.acknowledgements.wanted_list(self.now_ms(), self.lead_ms()).is_some() {
+        if demand.acknowledgements.wanted_list(self.now_ms(), LEAD_MS).is_some() {
             self.list_wanted.notify_one();
         }
     }
@@ -110,7 +81,7 @@ impl Demands {
     fn pause_before_call(&self) -> Option<Duration> {
         let tables: &Tables = &self.tables();
         let all = || tables.demands.values().map(|demand| &demand.acknowledgements);
-        let wanted = all().filter_map(|it| it.wanted_list(self.now_ms(), self.lead_ms()));
+        let wanted = all().filter_map(|it| it.wanted_list(self.now_ms(), LEAD_MS));
         let is_urgent: bool = wanted.map(|list| list.waited_ms.is_some()).max()?;
         let changing = u32::try_from(all().filter(|it| it.is_changing()).count()).ok()?;
         Some((PAUSE_PER_AGENT * changing).min(if is_urgent { URGENT_PAUSE_MAX } else { PAUSE_MAX }))
@@ -121,7 +92,7 @@ impl Demands {
         let tables: &mut Tables = &mut self.tables();
         let mut wanted = Vec::new();
         for (run, Demand { acknowledgements, .. }) in &mut tables.demands {
-            let list = acknowledgements.wanted_list(self.now_ms(), self.lead_ms());
+            let list = acknowledgements.wanted_list(self.now_ms(), LEAD_MS);
             wanted.extend(list.map(|list| (run, acknowledgements, list)));
         }
         wanted.sort_by_key(|(_, _, list)| list.waited_ms.is_none());
@@ -146,30 +117,15 @@ impl Demands {
         }
     }
 
-    /// Returns once a leader without lists has been told of the empty ones.
-    async fn tell_by_renewal(&self, lists: &[WantedList]) -> Option<Vec<bool>> {
-        if lists.iter().any(|list| list.node_ids.is_empty()) {
-            let begun: u64 = self.tables().renewals;
-            let mut grants = self.grant.subscribe();
-            grants.wait_for(|it| it.as_ref().is_some_and(|it| it.1 > begun)).await.ok()?;
-        }
-        Some(vec![true; lists.len()])
-    }
-
     /// Keeps the lists in the log up to date, for as long as the daemon runs.
     pub async fn write_lists(self: Arc<Self>, identity: Identity, node: NodeId) -> Option<()> {
         let mut caller = Caller { identity, node, connection: None, stamp: 0 };
         let mut grants = self.grant.subscribe();
         let mut last_call: Instant = Instant::now();
-        let mut had_lists: bool = true;
         loop {
-            let (grant, _) = grants.wait_for(Option::is_some).await.ok()?.clone()?;
-            if std::mem::replace(&mut had_lists, grant.has_lists) != grant.has_lists {
-                self.tables().demands.values_mut().for_each(|it| it.acknowledgements.forget_list());
-            }
+            let grant: Grant = grants.wait_for(Option::is_some).await.ok()?.clone()?;
             let other_grant = async {
-                let is_other =
-                    |it: &Option<(Grant, u64)>| it.as_ref().is_some_and(|it| it.0 != grant);
+                let is_other = |it: &Option<Grant>| it.as_ref().is_some_and(|it| *it != grant);
                 drop(grants.wait_for(is_other).await);
             };
             let Some(pause) = self.pause_before_call() else {
@@ -184,8 +140,7 @@ impl Demands {
             }
             let (runs, lists) = self.propose();
             let stored: Option<Vec<bool>> = tokio::select! {
-                stored = caller.store(&grant, lists.clone()), if grant.has_lists => stored,
-                stored = self.tell_by_renewal(&lists), if !grant.has_lists => stored,
+                stored = caller.store(&grant, lists) => stored,
                 () = other_grant => continue,
             };
             let stored = runs.iter().zip(stored.unwrap_or_default()).filter(|(_, it)| *it);

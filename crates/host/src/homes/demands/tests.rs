@@ -171,33 +171,6 @@ async fn a_waiting_acknowledgement_is_lost_with_its_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_lists_learns_of_an_uncopied_answer_before_it_leaves() {
-    let node = Node::with_keepers(&[2]);
-    let renew = || {
-        let mut request = RenewRequest::default();
-        node.demands.describe(&mut request, true);
-        let voter = (NodeId(1), String::new());
-        node.demands.follow(Grant { epoch: Epoch(1), voter, has_lists: false });
-        request.overdue_agents
-    };
-    let cluster = "0123456789abcdef".parse().unwrap();
-    let nobody = fleet_client::Identity {
-        cluster,
-        ca_pem: String::new(),
-        certificate_pem: String::new(),
-        key_pem: String::new(),
-        own: None,
-    };
-    fleet_runtime::spawn(node.demands.clone().write_lists(nobody, NodeId(3)));
-    assert!(renew().is_empty());
-    let waiting = node.acknowledge();
-    sleep(2 * LIMIT).await;
-    assert!(!waiting.is_finished());
-    assert_eq!(renew(), ["shop/bot"]);
-    assert_eq!(waiting.await.unwrap(), Outcome::Uncopied);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_round_covers_the_acknowledgements_before_its_first_moment() {
     let mut node = Node::with_leader(&[2]);
     let first = node.acknowledge();

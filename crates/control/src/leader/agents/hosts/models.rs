@@ -11,7 +11,6 @@ use std::{
 use fleet_core::{
     Fleet, State,
     model::{Quota, Spent},
-    rules::RULES_OF_MODELS,
 };
 use fleet_proto::host::{
     Addressee, Allowance, FleetRoutes, ReadCountersRequest, SetRoutesRequest,
@@ -231,20 +230,15 @@ pub(super) async fn run(
         began: clock::cluster_now(),
     };
     let node = exchange.node();
-    let knows_models = |state: &State| {
-        let report = state.nodes().get(&node).and_then(|node| node.report.as_ref());
-        report.is_some_and(|report| report.rules >= RULES_OF_MODELS)
-    };
     loop {
-        let is_capable = exchange.sent.is_some() || leader.raft.read(knows_models);
-        if is_capable && let Err(status) = exchange.step().await {
+        if let Err(status) = exchange.step().await {
             tracing::debug!(node.id = node.0, %status, "a host did not get its model routes");
         }
         tokio::time::sleep(PAUSE).await;
         let has_work = exchange.counts
             || exchange.sent.is_none()
             || leader.raft.read(|state| state.placed_on(node).len() > 0);
-        if !is_capable || !has_work {
+        if !has_work {
             // A timeout and a change are both reasons to look again.
             let _ = tokio::time::timeout(FULL_PASS, changes.for_routes.notified()).await;
         }

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 
 use fleet_core::{
     Agent, ConfirmPurged, ConfirmStopped, InstalledRuntimes, Lifecycle, LostHome, Operation,
-    Parked, QuarantinePorts, RULES_OF_DESCENT, Rejection, ReleasePorts, ReportDoubleRun,
-    ReportHomesLost, ReportParked, ReportRestarted, ReportVersions, Restarted, RunningVersion,
-    State, are_ports_taken_anew, are_versions_new, is_parked_anew, is_restarted_anew,
-    is_without_version, rules::RULES_OF_COPY_LISTS,
+    Parked, QuarantinePorts, Rejection, ReleasePorts, ReportDoubleRun, ReportHomesLost,
+    ReportParked, ReportRestarted, ReportVersions, Restarted, RunningVersion, State,
+    are_ports_taken_anew, are_versions_new, is_parked_anew, is_restarted_anew, is_without_version,
 };
 use fleet_proto::{
     convert::{
@@ -63,11 +62,8 @@ impl Session {
         stopped.retain(|(id, ..)| !unchecked.contains(id));
         let confirms = stopped.into_iter().map(|(id, generation, observation)| {
             let (node, epoch, said) = (self.node, self.epoch, observation.clone());
-            let has_not_arrived =
-                said.has_not_arrived && self.leader.raft.rules() >= RULES_OF_DESCENT;
-            let home_number =
-                said.home_number.filter(|_| self.leader.raft.rules() >= RULES_OF_COPY_LISTS);
-            let home_number = home_number.map(parse_state_number).unwrap_or_default();
+            let has_not_arrived: bool = said.has_not_arrived;
+            let home_number = said.home_number.map(parse_state_number).unwrap_or_default();
             // If the HOME that the agent was to fetch has gone back, the leader chooses again.
             let must_choose = has_not_arrived
                 && self.leader.raft.read(|state| {
@@ -157,11 +153,8 @@ impl Session {
     }
 
     /// Commits a report of the host, which takes `bytes` bytes in the log. Returns whether the
-    /// report is recorded. A report that a voter could not read waits without a warning.
+    /// report is recorded.
     async fn record(&self, report: Operation, bytes: usize, what: &str) -> bool {
-        if !self.leader.proposer.allows(&report) {
-            return false;
-        }
         let done = self.leader.proposer.commit(None, bytes, Box::new(|_| Ok(report))).await;
         done.inspect_err(|status| {
             tracing::warn!(
@@ -217,7 +210,7 @@ impl Session {
     /// Returns the purges that the host must follow next.
     pub(super) fn purges(&self, state: &State) -> Vec<host::Purge> {
         let own = state.purges().values().filter(|purge| purge.nodes.contains(&self.node));
-        let rules = state.rules();
+        let rules: u32 = self.leader.raft.rules();
         let due = own.filter(|purge| state.is_due(purge, self.node, rules)).take(limits::ENDED_MAX);
         due.map(|it| host::Purge { agent: Some(agent_key(&it.agent)), below_uid: it.below_uid })
             .collect()

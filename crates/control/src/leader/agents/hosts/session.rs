@@ -19,10 +19,7 @@ use std::{
 };
 
 use fleet_client::{connect_node, connect_with_rare_pings};
-use fleet_core::{
-    Agent, Desired, Fleet, InstalledRuntimes, Key, Lifecycle, RULES_OF_HOME_COPIES, Record, Role,
-    State, rules::RULES_OF_COPY_LISTS,
-};
+use fleet_core::{Agent, Desired, Fleet, InstalledRuntimes, Key, Lifecycle, Record, Role, State};
 use fleet_definition::config_merge;
 use fleet_home::permission;
 use fleet_proto::{
@@ -282,9 +279,6 @@ impl Session {
 
     /// Tells the host which copies of HOMEs to keep, and stores its report on HOMEs and copies.
     async fn sync_homes(&self, client: &mut AgentHostServiceClient<Channel>) -> Result<(), Status> {
-        if self.leader.raft.rules() < RULES_OF_HOME_COPIES {
-            return Ok(());
-        }
         let copies = &self.leader.copies;
         let keepers: Option<Keepers> = copies.keepers_for(self.node);
         let (orders, superseded, purges) = self.leader.raft.read(|state| {
@@ -303,27 +297,17 @@ impl Session {
             is_undecided: keepers.is_none() && purges.is_empty() && fleet_purges.is_empty(),
             keepers: keepers.or(Some(Keepers { nodes: Vec::new(), are_available: true })),
             superseded,
-            abandoned: match self.leader.raft.rules() >= RULES_OF_COPY_LISTS {
-                true => self.leader.raft.read(|state| copies.abandoned_on(state, self.node)),
-                false => Vec::new(),
-            },
+            abandoned: self.leader.raft.read(|state| copies.abandoned_on(state, self.node)),
             with_losses: copies.with_losses(self.node),
             room: Some(self.leader.raft.read(|state| copies.room_orders(state, self.node))),
             purges,
             fleet_purges,
             histories_version: copies.histories_version(self.node),
         };
-        let response = match client.sync_homes(request).await {
-            Ok(response) => response.into_inner(),
-            // The host is of an earlier release, which has no copies.
-            Err(status) if status.code() == Code::Unimplemented => SyncHomesResponse::default(),
-            Err(status) => return Err(status),
-        };
+        let response: SyncHomesResponse = client.sync_homes(request).await?.into_inner();
         if let Some(histories) = response.histories {
             copies.report_histories(self.node, histories);
         }
-        let mut answers = response.homes.iter().flat_map(|it| &it.uncopied_answers);
-        let has_uncopied = answers.any(|it| Duration::from_millis(it.age_ms) < 2 * HOMES_PAUSE);
         copies.report_room(self.node, response.room);
         // A HOME that is behind refuses to update its copies.
         let has_refusal = response.homes.iter().any(|it| it.round > 0 && !it.problem.is_empty());
@@ -332,9 +316,6 @@ impl Session {
             self.leader.driver.wake(&[Topic::Homes]);
         }
         self.report_newer_states(is_news || has_refusal, &response.with_further_writes).await;
-        if has_uncopied {
-            self.leader.leases.reports.overdue.notify_one();
-        }
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;
         if let Err(status) = self.confirm_fleets(&response.purged_fleets).await {

@@ -18,7 +18,6 @@ use std::{
 use fleet_client::{connect_with_rare_pings, connect_with_small_packets};
 use fleet_core::{
     Node, NodeAddress, NodeStatus, Role, State,
-    rules::RULES_OF_SIGNS,
     scheduler::healing::{Call, Signs},
 };
 use fleet_proto::host::machine_service_client::MachineServiceClient;
@@ -142,8 +141,7 @@ impl Drop for Term {
 }
 
 fn gives_signs(node: &Node) -> bool {
-    node.status == NodeStatus::Active
-        && node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_SIGNS)
+    node.status == NodeStatus::Active && node.report.is_some()
 }
 
 async fn probe(leader: Leader, node: NodeId, address: NodeAddress, client: Client) {

@@ -17,10 +17,7 @@ mod sources;
 use std::time::Duration;
 
 use fleet_client::{Identity, cause, connect_node};
-use fleet_core::{
-    NodeStatus, Operation, State, commands::NoteBackupRun, model::Backups,
-    rules::RULES_OF_BACKUP_CHECKS,
-};
+use fleet_core::{NodeStatus, Operation, State, commands::NoteBackupRun, model::Backups};
 use fleet_proto::host::{
     DropBackupFilesRequest, agent_host_service_client::AgentHostServiceClient,
 };
@@ -78,10 +75,7 @@ impl UpNode {
 
     /// Describes a call of this node that failed.
     pub fn failure(&self, status: &Status) -> String {
-        match status.code() {
-            Code::Unimplemented => format!("node {} needs version 0.3.0 or later", self.name),
-            _ => format!("on node {}, {}", self.name, cause(status)),
-        }
+        format!("on node {}, {}", self.name, cause(status))
     }
 }
 
@@ -117,15 +111,11 @@ async fn drop_files(leader: &Leader) {
 }
 
 async fn back_up(leader: &Leader, backups: &Backups, inventory: &mut attempt::Inventory) {
-    let mut run = attempt::run(leader, backups, inventory).await;
+    let run = attempt::run(leader, backups, inventory).await;
     if run.problem.is_empty() {
         tracing::info!(id = run.id, homes = run.homes, "a backup is complete");
     } else {
         tracing::warn!(why = run.problem, "a backup has a problem");
-    }
-    if leader.raft.rules() < RULES_OF_BACKUP_CHECKS {
-        run.checks = None;
-        run.left_out.clear();
     }
     let operation = Operation::NoteBackupRun(NoteBackupRun { run });
     while let Err(status) = leader.proposer.submit(operation.clone()).await {

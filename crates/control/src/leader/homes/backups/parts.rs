@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_client::Identity;
-use fleet_core::{State, rules::RULES_OF_FETCHED_HOMES};
 use fleet_home::permission::Permission;
 use fleet_proto::host::{
     AgentKey, BackUpHomesRequest, BackUpHomesResponse, BackedUpHome, DropBackupFilesRequest,
@@ -33,16 +32,6 @@ pub(super) struct Part {
     /// The names of the HOMEs that the backup lacks if the answer is of no use.
     pub(super) wanted: Vec<String>,
     pub(super) answer: Result<BackUpHomesResponse, String>,
-}
-
-impl UpNode {
-    /// Returns the voters that are up and can use the target on behalf of workers.
-    pub fn relays(identity: &Identity, state: &State) -> Vec<Self> {
-        let rules = |node: &Self| Some(state.nodes().get(&node.id)?.report.as_ref()?.rules);
-        let mut voters: Vec<Self> = Self::voters(identity, state);
-        voters.retain(|node| rules(node) >= Some(RULES_OF_FETCHED_HOMES));
-        voters
-    }
 }
 
 fn name_of(key: Option<&AgentKey>) -> String {
@@ -122,7 +111,7 @@ async fn clear_workers(leader: &Leader) {
 async fn ask_voters(leader: &Leader, sources: &Sources, order: &BackUpHomesRequest) -> Vec<Part> {
     let Leader { raft, identity, .. } = leader;
     let relays: Vec<NodeId> =
-        raft.read(|it| UpNode::relays(identity, it)).iter().map(|it| it.id).collect();
+        raft.read(|it| UpNode::voters(identity, it)).iter().map(|it| it.id).collect();
     let mut open: BTreeSet<String> =
         sources.on_workers.iter().map(|it| it.agent.to_string()).collect();
     let mut parts: Vec<Part> = Vec::new();

@@ -11,7 +11,6 @@ use std::{
 
 use fleet_core::{
     Agent, HomeMode, Node, NodeReport, NodeStatus, Schedulable, State,
-    rules::RULES_OF_COPY_LISTS,
     scheduler::{failover::new_keepers, keepers, rating::Objection},
 };
 use fleet_home::permission::{self, Permission};
@@ -44,11 +43,6 @@ pub(super) fn source(state: &State, agent: &Agent) -> Option<NodeId> {
 /// Returns whether the log lists a node as having every acknowledged write of an agent.
 pub fn is_listed(agent: &Agent, node: NodeId) -> bool {
     agent.writes().list.as_ref().is_some_and(|list| list.nodes.contains(&node))
-}
-
-/// Returns the value for `HomeSource.given_up`.
-pub(super) fn given_up(state: &State, agent: &Agent) -> Option<StateNumber> {
-    (state.rules() >= RULES_OF_COPY_LISTS).then(|| state_number(agent.writes().given_up))
 }
 
 /// Chooses the nodes that keep copies.
@@ -298,7 +292,7 @@ pub fn home_source(
         generation_min,
         number_min: own.map(|placement| state_number(placement.home_number)),
         refuses_damage,
-        given_up: given_up(state, agent),
+        given_up: Some(state_number(agent.writes().given_up)),
         ..permit(state, secret, source, &permission)?
     })
 }

@@ -39,7 +39,7 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, NodeStatus, RULES_OF_HOME_COPIES, State,
+    Agent, NodeStatus, State,
     scheduler::homes::{Homes, KnownHome},
 };
 use fleet_proto::{
@@ -525,8 +525,7 @@ pub(in crate::leader) const RHYTHM: Rhythm =
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let Leader { raft, copies, agent_token_key, .. } = &leader;
     loop {
-        let is_settled = raft.rules() >= RULES_OF_HOME_COPIES
-            && raft.read(|state| copies.inner().choose(state, agent_token_key));
+        let is_settled = raft.read(|state| copies.inner().choose(state, agent_token_key));
         let has_wishes = !copies.inner().wishes.is_empty();
         if has_wishes {
             copies.rounds_needed.notify_one();

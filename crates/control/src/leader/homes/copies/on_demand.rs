@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Agent, Node, NodeStatus, Schedulable, State, rules::RULES_OF_COPIES_ON_DEMAND};
+use fleet_core::{Agent, Node, NodeStatus, Schedulable, State};
 use fleet_proto::{
     host::{HomeReport, Keeper, Keepers},
     v1::UncopiedAnswers,
@@ -19,9 +19,6 @@ use super::{Copies, Inner, Reported, keepers::source};
 /// Time after a placement in which the leader asks often whether the HOME has arrived.
 const ARRIVAL_MS: u64 = 5_000;
 
-/// Age from which on a reported acknowledgement is no news. Its copy may have come and gone since.
-const UNCOVERED_MAX: Duration = Duration::from_secs(10);
-
 /// The most urgent of the HOMEs that are on their way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Arrivals {
@@ -31,31 +28,25 @@ pub(super) enum Arrivals {
     Imminent,
 }
 
-/// A node with its address, its use for placements, and whether it copies on demand.
-pub(super) type UpNode = (NodeId, String, Schedulable, bool);
-
-fn copies_on_demand(node: &Node) -> bool {
-    node.report.as_ref().is_some_and(|report| report.rules >= RULES_OF_COPIES_ON_DEMAND)
-}
+/// A node with its address and its use for placements.
+pub(super) type UpNode = (NodeId, String, Schedulable);
 
 impl Inner {
     /// Sorts the orders by the nodes of their agents. Returns the nodes whose keepers have changed.
     pub(super) fn name_keepers(&mut self, state: &State, has_new_orders: bool) -> Vec<NodeId> {
         let up = || state.nodes().values().filter(|node| node.status == NodeStatus::Active);
-        let describe =
-            |it: &Node| (it.id, it.address.api.clone(), it.schedulable, copies_on_demand(it));
+        let describe = |it: &Node| (it.id, it.address.api.clone(), it.schedulable);
         let named_for = std::mem::replace(&mut self.named_for, up().map(describe).collect());
         if !has_new_orders && named_for == self.named_for {
             return Vec::new();
         }
         let open: Vec<&Node> = up().filter(|it| it.schedulable != Schedulable::Draining).collect();
-        let are_upgraded: bool = open.iter().copied().all(copies_on_demand);
         let without_keepers = |node: &Node| {
-            let are_available: bool = are_upgraded && open.iter().any(|it| it.id != node.id);
+            let are_available: bool = open.iter().any(|it| it.id != node.id);
             (node.id, Keepers { nodes: Vec::new(), are_available })
         };
         let mut named: BTreeMap<NodeId, Keepers> = up().map(without_keepers).collect();
-        for keeper in up().filter(|node| copies_on_demand(node)) {
+        for keeper in up() {
             for order in self.orders.get(&keeper.id).into_iter().flat_map(BTreeMap::values) {
                 let Some(source) = &order.source else { continue };
                 let Some(keepers) = named.get_mut(&NodeId(source.node_id)) else { continue };
@@ -136,15 +127,6 @@ impl Copies {
         let inner: &Inner = &self.inner();
         let host: &Reported = inner.hosts.get(&agent.placement.as_ref()?.node)?;
         host.homes.get(&agent.id)?.iter().find_map(|report| host.uncopied(report))
-    }
-
-    /// Returns the agents whose latest acknowledgement without a copy is newer than all copies.
-    pub(in crate::leader) fn with_uncovered_answers(&self, state: &State) -> Vec<AgentId> {
-        let is_uncovered = |agent: &Agent| {
-            let age = self.uncopied_of(agent).map(|it| Duration::from_millis(it.age_ms));
-            age.is_some_and(|age| age < UNCOVERED_MAX && !self.has_copy_since(agent, age))
-        };
-        self.uncopied().into_keys().filter(|id| state.agent(id).is_some_and(is_uncovered)).collect()
     }
 
     /// Returns all agents with acknowledgements that have left without a copy.

@@ -30,10 +30,7 @@ impl Inner {
             (it.node_id, it.generation) == (from.0, agent.generation.0)
                 && state.nodes().get(&from).is_some_and(|node| node.address.api == it.address)
                 && it.generation_min == generation_min(agent, keeper)
-                && match it.given_up {
-                    Some(number) => number == state_number(agent.writes().given_up),
-                    None => given_up(state, agent).is_none(),
-                }
+                && it.given_up == Some(state_number(agent.writes().given_up))
                 && it.refuses_damage == (agent.writes().accepted != agent.generation)
         };
         let present = self.orders.get(&keeper).and_then(|orders| orders.get(&agent.id));

@@ -8,7 +8,6 @@ use std::{
 use fleet_core::{
     State,
     model::{TaskArchive, TaskState, TextKey},
-    rules::RULES_OF_TASK_FILES,
 };
 use fleet_proto::{
     convert::storage::get_archive,
@@ -186,9 +185,6 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     loop {
         // New inputs come with a new entry.
         duty.rest(Next::poll_if(has_files, ROUND_PAUSE)).await;
-        if leader.raft.rules() < RULES_OF_TASK_FILES {
-            continue;
-        }
         let transfer: Transfer = Transfer::of(&leader);
         let lists: Vec<Option<(NodeId, BTreeSet<u64>)>> = duty
             .wait_long(
