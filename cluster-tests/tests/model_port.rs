@@ -92,7 +92,7 @@ fn the_group_of_an_agent_cannot_bind_the_free_port() {
     let said = crate::models::shell(&cluster, "f/a", "echo $(id -u) $PORT_BASE").out;
     let (uid, own_port) = said.trim().split_once(' ').unwrap();
     cluster.end(1, "KILL");
-    // A guard of an earlier release must not inherit the listener.
+    // The guard's new program must not inherit the listener.
     cluster.signal_guards(1, "HUP");
     until(30, "a free port", || {
         cluster.shell(1, "ss -Hlt sport = 7403").out.is_empty().then_some(())

@@ -168,10 +168,6 @@ impl Backend for NoNode {
         })
     }
 
-    fn chats_run_once(&self) -> Option<bool> {
-        None
-    }
-
     fn members(&self) -> watch::Receiver<Vec<Member>> {
         watch::channel(Vec::new()).1
     }

@@ -137,14 +137,13 @@ impl Api {
     /// Lets a voter try `addresses`; none if the voter does not answer.
     async fn check_from(&self, voter: Node, addresses: &[String]) -> Option<JoinCheck> {
         let asked = ports::ask(&self.identity, voter.id, &voter.address, addresses);
-        let (blocked, has_tried) = match tokio::time::timeout(CHECKING, asked).await.ok()? {
-            Reaction::Tried { blocked, .. } => (blocked, true),
-            Reaction::TooOld => (ports::Blocked::new(), false),
-            Reaction::WrongClock | Reaction::Silent(_) => return None,
+        let Reaction::Tried { blocked, .. } = tokio::time::timeout(CHECKING, asked).await.ok()?
+        else {
+            return None;
         };
         let display_name = voter.name.to_string();
         let voter = Some(convert::voter(voter.id, &voter.address));
-        Some(JoinCheck { voter, display_name, blocked, has_tried })
+        Some(JoinCheck { voter, display_name, blocked, has_tried: true })
     }
 
     /// Admits a node.

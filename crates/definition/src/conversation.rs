@@ -267,7 +267,7 @@ impl Exchange {
         };
         let mut send: Value = without_empty(&self.send, variables.fill_json(&self.send)?);
         if self.is_turn {
-            runner::add_task(&mut send, &variables.task);
+            send["task"] = serde_json::json!(variables.task);
         }
         let mut usage: Vec<UsageSource> = self.usage.clone();
         for source in &mut usage {

@@ -432,8 +432,7 @@ impl NodeContext {
             let fault = if definition.command.is_empty() { Fault::Lasting } else { Fault::Node };
             Refusal { fault, ..fatal(why) }
         })?;
-        command
-            .splice(..0, runner::words(definition, &variables, &mut environment).map_err(fatal)?);
+        command.splice(..0, runner::words(definition, &variables).map_err(fatal)?);
         make_home(home, assignment.uid).map_err(|error| home_failed(home, &error))?;
         let Rewrite { mut files, refused: refused_edits, is_same: has_same_config } =
             config_files(self, definition, &overlay, &variables, assignment, &plan, is_refused)?;

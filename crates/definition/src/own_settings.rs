@@ -369,7 +369,6 @@ impl SharedFile {
         }
         let mut seen = Seen { stamps, keys: Vec::new(), unaccepted: Vec::new(), fault: None };
         let Some(folder) = folder else { return Some(seen) };
-        // An agent that an earlier release has started has no note until its next start.
         if let Some(note) = self.note(&folder, NOTE).or_else(|| self.note(&folder, RESET)) {
             let (own, fault) = match self.read(&folder, "") {
                 Ok(Some(present)) => {

@@ -3,11 +3,9 @@
 //! The runner is the agent's main process. It answers the probe and the conversation, so that the
 //! rest of the host treats such an agent like a gateway.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
-use fleet_runner::{
-    FOLDER_VARIABLE, Part, ReplyDetails, TOO_MANY, TURN_VARIABLE, TaskOptions, Turn, UsageSource,
-};
+use fleet_runner::{Part, ReplyDetails, TOO_MANY, Turn, UsageSource};
 use serde_json::{Value, json};
 
 use crate::{
@@ -19,11 +17,6 @@ use crate::{
 /// Variable with the path of the runner.
 pub(super) const VARIABLE: &str = "runner";
 const URL: &str = "ws://127.0.0.1:{port}/";
-/// Type of a request that runners of earlier releases refuse.
-const TURN_IN_FOLDER: &str = "turn_in_folder";
-/// Keys of `turn` that runners of earlier releases accept. A node may name an old copy as `runner`.
-const FIRST_KEYS: [&str; 8] =
-    ["directory", "reply", "reply_begins", "failed", "session", "resume", "once", "lost"];
 
 /// Returns the path of the runner on a node whose configuration names none.
 pub(super) fn usual_path() -> String {
@@ -77,32 +70,11 @@ fn conversation(turn: &Turn) -> Conversation {
     conversation
 }
 
-/// Adds the options of a task to the request for a turn.
-pub(super) fn add_task(request: &mut Value, task: &TaskOptions) {
-    request["task"] = json!(task);
-    let names_folder: bool =
-        request["text"].as_str().is_some_and(|it| it.contains(FOLDER_VARIABLE));
-    // A runner of an earlier release would ignore the options, and work in the wrong place.
-    if task.clean_workspace || names_folder && task.attempt > 0 {
-        request["type"] = TURN_IN_FOLDER.into();
-    }
-}
-
-/// Returns the details in an answer of a runner, or explains the refusal of an earlier release.
+/// Returns the details in an answer of a runner. Only the last answer of a turn has details.
 pub(super) fn details(answer: &Value) -> Result<ReplyDetails, String> {
-    if let Some(details) = answer.get("details") {
-        let unreadable = |error| format!("its runner sent unreadable details: {error}");
-        return serde_json::from_value(details.clone()).map_err(unreadable);
-    }
-    if answer["error"]["message"].as_str().is_some_and(|why| why.contains(TURN_IN_FOLDER)) {
-        return Err(format!(
-            "it still runs the fleet-runner of an earlier release, which has no clean workspace \
-             and no {FOLDER_VARIABLE}: use `agent restart`"
-        ));
-    }
-    let text: &str = answer["text"].as_str().unwrap_or_default();
-    let is_altered: bool = answer["type"] == "reply" && text.contains(char::REPLACEMENT_CHARACTER);
-    Ok(ReplyDetails { is_altered, ..ReplyDetails::default() })
+    let Some(details) = answer.get("details") else { return Ok(ReplyDetails::default()) };
+    serde_json::from_value(details.clone())
+        .map_err(|error| format!("its runner sent unreadable details: {error}"))
 }
 
 /// Refuses a path into a message that lacks its first slash, and would thus find a wrong value.
@@ -178,52 +150,9 @@ pub(super) fn check(variables: &Variables) -> Result<(), String> {
     })
 }
 
-/// Returns the words that come before the program in the command of an agent, and adds the
-/// runner's variable to the environment.
-pub(super) fn words(
-    definition: &Definition,
-    variables: &Variables,
-    environment: &mut BTreeMap<String, String>,
-) -> Result<Vec<String>, String> {
+/// Returns the words that come before the program in the command of an agent.
+pub(super) fn words(definition: &Definition, variables: &Variables) -> Result<Vec<String>, String> {
     let Some(turn) = &definition.turn else { return Ok(Vec::new()) };
-    let turn: Value = serde_json::to_value(turn).map_err(|error| format!("turn: {error}"))?;
-    environment.insert(TURN_VARIABLE.into(), turn.to_string());
-    let first: Value = FIRST_KEYS.into_iter().map(|key| (key, turn[key].clone())).collect();
-    Ok(vec![variables.fill("{runner}")?, first.to_string()])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::reply::{Progress, Reply};
-
-    #[test]
-    fn a_runner_of_an_earlier_release_works_or_says_what_it_lacks() {
-        let exchange = conversation(&Turn::default()).message.unwrap();
-        for (text, clean_workspace, kind) in [
-            ("ls", false, "turn"),
-            ("ls", true, TURN_IN_FOLDER),
-            ("ls $FLEET_TASK_DIR", false, TURN_IN_FOLDER),
-        ] {
-            let mut request = json!({"type": "turn", "text": text});
-            add_task(
-                &mut request,
-                &TaskOptions { folder: "f".into(), clean_workspace, attempt: 1 },
-            );
-            assert_eq!(request["type"], kind);
-        }
-        let why = "this is no request to a runner: unknown variant `turn_in_folder`";
-        let refused =
-            Reply::to(&exchange).take(&json!({"type": "failed", "error": {"message": why}}));
-        assert!(matches!(refused, Progress::Failed(why) if why.contains("agent restart")));
-        for (answer, is_altered) in [
-            (json!({"type": "reply", "text": "café"}), false),
-            (json!({"type": "reply", "text": "caf\u{fffd}"}), true),
-            (json!({"type": "reply", "text": "caf\u{fffd}", "details": {}}), false),
-        ] {
-            let mut reply = Reply::to(&exchange);
-            assert_eq!(reply.take(&answer), Progress::Replied(vec![answer["text"].clone()]));
-            assert_eq!(reply.details().is_altered, is_altered);
-        }
-    }
+    let turn: String = serde_json::to_string(turn).map_err(|error| format!("turn: {error}"))?;
+    Ok(vec![variables.fill("{runner}")?, turn])
 }

@@ -6,7 +6,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::Path,
 };
 
 use fleet_proto::host::InstalledTuning;
@@ -31,8 +30,9 @@ pub struct Tuning {
     installed: String,
     /// Advice for a node that lacks a part.
     pub advice: String,
-    /// An earlier tuning, which writes neither a list nor a report.
-    unreported: Option<Unreported>,
+    /// Ignored. Copies of the definition of OpenClaw from release 0.7.0 have this table.
+    #[serde(default, rename = "unreported")]
+    _unreported: Option<Value>,
     /// The parts by name.
     pub parts: BTreeMap<String, Part>,
     /// Settings that no part makes safe.
@@ -49,15 +49,6 @@ struct Gap {
     keys: Vec<String>,
     /// Says what the agent lacks, the effect, and the way out.
     lacks: String,
-}
-
-/// Parts that an installation of `version` has if `file` exists.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Unreported {
-    file: String,
-    version: String,
-    parts: PartNames,
 }
 
 /// One part of a tuning.
@@ -133,21 +124,11 @@ impl Tuning {
         format!("{} leaves the part out", self.variable)
     }
 
-    /// Returns the parts that a process of an installation has without a report. This blocks.
-    pub fn find_unreported(&self, installed: &Installed) -> PartNames {
-        let is_there = |earlier: &&Unreported| {
-            let file: Result<String, String> =
-                Variables::node(&installed.variables).fill(&earlier.file);
-            earlier.version == installed.version && file.is_ok_and(|it| Path::new(&it).exists())
-        };
-        self.unreported.as_ref().filter(is_there).map(|it| it.parts.clone()).unwrap_or_default()
-    }
-
     /// Returns the parts that an installation has and that fit its version. This blocks.
     pub fn find_installed(&self, installed: &Installed) -> PartNames {
         let file: Option<String> = Variables::node(&installed.variables).fill(&self.installed).ok();
         let list: Option<String> = file.and_then(|file| fs::read_to_string(file).ok());
-        list.map_or_else(|| self.find_unreported(installed), |list| self.parse(&list))
+        self.parse(&list.unwrap_or_default())
     }
 }
 
@@ -190,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn an_installation_has_no_parts_or_those_of_the_last_release_or_those_of_its_list() {
+    fn an_installation_has_the_parts_of_its_list() {
         let folder = tempfile::tempdir().unwrap();
         let package = folder.path().join("node_modules/openclaw");
         fs::create_dir_all(&package).unwrap();
@@ -201,9 +182,6 @@ mod tests {
         };
         assert_eq!(parts("2026.9.6"), "");
         fs::create_dir(folder.path().join("tuning")).unwrap();
-        fs::write(folder.path().join("tuning/preload.cjs"), "").unwrap();
-        assert_eq!(parts("2026.9.6"), "cache imports stall sweep wake");
-        assert_eq!(parts("2026.9.7"), "");
         fs::write(folder.path().join("tuning/fitting"), "telegram,unknown,wake\n").unwrap();
         assert_eq!(parts("2026.9.6"), "telegram wake");
     }

@@ -108,8 +108,7 @@ pub(crate) fn run(options: Options, start: Start) -> io::Result<()> {
     let lock = lock.try_lock().is_ok().then_some(lock);
     let (lease, init) = match start {
         Start::Fresh => {
-            // A guard from before an upgrade holds no lock, so also check whether one answers.
-            if lock.is_none() || UnixStream::connect(&options.socket).is_ok() {
+            if lock.is_none() {
                 return Err(io::Error::other("another guard is running"));
             }
             empty_groups(&options, directory)?;

@@ -8,10 +8,10 @@
 //! message, with the listener if it has one. The daemon may then send the listener that it uses.
 //!
 //! The listeners of TCP routes travel in the same way at [`ROUTES_SOCKET`]. They have a socket of
-//! their own, because a guard of release 0.6.0 would keep one of them in place of the entry's.
+//! their own, because each message replaces all listeners of its socket.
 //!
-//! A guard that replaces its program closes its copy, because the new program may be of an earlier
-//! release, which would block the port for ever. The daemon then sends the listener again.
+//! A guard that replaces its program closes its copy, because the new program would not know the
+//! descriptor, and would block the port for ever. The daemon then sends the listener again.
 
 use std::{
     io,
@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-/// Name of the socket, which guards of release 0.3.0 and earlier lack.
+/// Name of the socket for the listener for models.
 pub const SOCKET: &str = "port";
 /// Name of the socket for the listeners of TCP routes. It is no longer than the name of the main
 /// socket, because the path of a socket is limited.

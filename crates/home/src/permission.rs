@@ -67,35 +67,26 @@ impl Permission<'_> {
 type Named = BTreeSet<(AgentId, NodeId)>;
 
 /// The nodes that may read the HOMEs on this node, as a leader has last named them.
-///
-/// A leader of release 0.3.0 names no readers, and every signed permission counts then.
-pub struct Readers(Mutex<Option<Named>>);
-
-impl Default for Readers {
-    fn default() -> Self {
-        Self(Mutex::new(Some(Named::new())))
-    }
-}
+#[derive(Default)]
+pub struct Readers(Mutex<Named>);
 
 impl Readers {
-    /// Takes the leader's list.
-    pub fn set(&self, list: Option<HomeReaders>) {
+    /// Takes the leader's list. An incomplete list only adds readers.
+    pub fn set(&self, list: &HomeReaders) {
         let parse = |reader: &HomeReader| {
             let key: &AgentKey = reader.agent.as_ref()?;
             Some((parse_agent(&key.fleet, &key.agent).ok()?, NodeId(reader.node_id)))
         };
-        let known: &mut Option<Named> = &mut self.0.lock().expect("no holder panics");
-        *known = list.and_then(|list| {
-            let mut named: Named = if list.is_complete { Named::new() } else { known.take()? };
-            named.extend(list.readers.iter().filter_map(parse));
-            Some(named)
-        });
+        let named: &mut Named = &mut self.0.lock().expect("no holder panics");
+        if list.is_complete {
+            named.clear();
+        }
+        named.extend(list.readers.iter().filter_map(parse));
     }
 
     /// Returns whether `reader` may read the files of an agent.
     pub fn includes(&self, agent: &AgentId, reader: NodeId) -> bool {
-        let known: &Option<Named> = &self.0.lock().expect("no holder panics");
-        known.as_ref().is_none_or(|named| named.contains(&(agent.clone(), reader)))
+        self.0.lock().expect("no holder panics").contains(&(agent.clone(), reader))
     }
 }
 
@@ -107,19 +98,17 @@ mod tests {
     fn a_reader_stays_until_a_leader_has_chosen_another_keeper() {
         let agent: AgentId = "shop/support".parse().unwrap();
         let readers = Readers::default();
-        let after = |list: Option<(u64, bool)>| {
-            readers.set(list.map(|(node_id, is_complete)| {
-                let agent = Some(fleet_proto::convert::host::agent_key(&agent));
-                HomeReaders { readers: vec![HomeReader { node_id, agent }], is_complete }
-            }));
+        let after = |node_id: u64, is_complete: bool| {
+            let key = Some(fleet_proto::convert::host::agent_key(&agent));
+            readers.set(&HomeReaders {
+                readers: vec![HomeReader { node_id, agent: key }],
+                is_complete,
+            });
             [2, 3].map(|node| readers.includes(&agent, NodeId(node)))
         };
-        assert_eq!(after(Some((2, false))), [true, false]);
-        assert_eq!(after(Some((3, false))), [true, true], "the leader has not decided");
-        assert_eq!(after(Some((3, true))), [false, true]);
-        assert_eq!(after(None), [true, true], "a leader of release 0.3.0");
-        assert_eq!(after(Some((2, false))), [true, true]);
-        assert_eq!(after(Some((2, true))), [true, false]);
+        assert_eq!(after(2, false), [true, false]);
+        assert_eq!(after(3, false), [true, true], "the leader has not decided");
+        assert_eq!(after(3, true), [false, true]);
     }
 
     #[test]

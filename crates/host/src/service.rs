@@ -1,4 +1,4 @@
-//! gRPC service of the host. Leaders assign agents, watch them and read their logs with it.
+//! gRPC service of the host. Leaders assign agents and watch them with it.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -11,8 +11,8 @@ use fleet_proto::{
         DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
         ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse, Observation,
         Pace, RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
-        TailLogsRequest, TailLogsResponse, TidyHomeRequest, TidyHomeResponse, WatchObservedRequest,
-        WatchObservedResponse, agent_host_service_server::AgentHostService,
+        TidyHomeRequest, TidyHomeResponse, WatchObservedRequest, WatchObservedResponse,
+        agent_host_service_server::AgentHostService,
     },
 };
 use fleet_types::{Epoch, NodeId, PortBlock, Principal};
@@ -30,10 +30,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::host::versions::Software;
 use crate::{
-    access::{
-        Answers,
-        logs::{Logs, blocking},
-    },
+    access::{Answers, logs::blocking},
     assignments::freshness::AssignError,
     backup,
     host::Host,
@@ -285,17 +282,5 @@ impl AgentHostService for Service {
         from_nodes_only(&request)?;
         backup::drop_files(self.host.clone()).await?;
         Ok(Response::new(DropBackupFilesResponse {}))
-    }
-
-    type TailLogsStream = Answers<TailLogsResponse>;
-
-    async fn tail_logs(
-        &self,
-        request: Request<TailLogsRequest>,
-    ) -> Result<Response<Self::TailLogsStream>, Status> {
-        from_nodes_only(&request)?;
-        // Leaders of earlier releases read logs here.
-        let logs = Logs { host: self.host.clone(), runtime: self.runtime.clone() };
-        Ok(Response::new(logs.tail(request.into_inner()).await?))
     }
 }

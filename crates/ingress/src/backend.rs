@@ -169,9 +169,6 @@ pub trait Backend: Send + Sync {
     /// agent has no lease.
     fn holder_of(&self, key: &str) -> Option<KeyHolder>;
 
-    /// Returns the cluster's setting of that name; none on a worker, which has no state.
-    fn chats_run_once(&self) -> Option<bool>;
-
     /// Returns the voters, according to the leader's last message.
     fn members(&self) -> watch::Receiver<Vec<Member>>;
 

@@ -28,7 +28,7 @@ pub(crate) fn write(environment: &BTreeMap<String, String>) -> io::Result<()> {
     }
 }
 
-/// Opens the record of a process; none if an earlier release has started the process.
+/// Opens the record of a process; none if the process has no record.
 fn open(pid: u32) -> Option<File> {
     let root = File::open(format!("/proc/{pid}/root")).ok()?;
     // Such a process may have put a link or a pipe there.

@@ -108,7 +108,7 @@ impl Group {
     pub fn load(&self, memory: Option<&MemoryGroup>) -> Option<Load> {
         let pids = fs::read_to_string(self.path().join("cgroup.procs")).ok();
         let pids = pids.filter(|pids| !pids.is_empty())?;
-        // An agent that an earlier release started may have no group for its memory.
+        // A machine without the memory controller has no such group.
         let resident = || Charge {
             memory_bytes: pids.lines().filter_map(resident_bytes).sum(),
             ..Charge::default()

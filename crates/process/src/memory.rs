@@ -137,8 +137,6 @@ impl MemoryGroup {
     /// # Errors
     /// When the kernel refuses a value.
     pub fn adopt(&self) -> io::Result<()> {
-        // Earlier releases let the kernel kill all processes of the group together.
-        only_if_there(&self.directory.join("memory.oom.group"), 0)?;
         if self.can_reclaim() { self.end_reclaim() } else { Ok(()) }
     }
 

@@ -13,10 +13,7 @@ use std::{
     collections::BTreeSet,
     fs, io,
     path::Display,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -60,7 +57,6 @@ pub struct MemoryWatch {
     main_pid: u32,
     limit_bytes: Option<u64>,
     swap_bytes: Option<u64>,
-    is_swap_beside_limit: AtomicBool,
     seen: Mutex<Seen>,
 }
 
@@ -75,15 +71,7 @@ impl MemoryWatch {
     /// Watches a group whose limit is set. `swap_bytes` is as for [`MemoryGroup::limit_swap`].
     pub fn new(group: Group, memory: MemoryGroup, main_pid: u32, swap_bytes: Option<u64>) -> Self {
         let limit_bytes: Option<u64> = memory.limit_bytes();
-        Self {
-            group,
-            memory,
-            main_pid,
-            limit_bytes,
-            swap_bytes,
-            is_swap_beside_limit: AtomicBool::new(false),
-            seen: Mutex::default(),
-        }
+        Self { group, memory, main_pid, limit_bytes, swap_bytes, seen: Mutex::default() }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -93,12 +81,6 @@ impl MemoryWatch {
     /// Returns whether the group has a memory limit.
     pub fn is_limited(&self) -> bool {
         self.limit_bytes.is_some()
-    }
-
-    /// Lets the group have its limit once more in swap, or ends that. Under version 1, the kernel
-    /// still limits the sum.
-    pub fn allow_swap_beside_limit(&self, is_allowed: bool) {
-        self.is_swap_beside_limit.store(is_allowed, Ordering::Relaxed);
     }
 
     /// Returns whether a check has killed a process.
@@ -136,8 +118,6 @@ impl MemoryWatch {
         let bytes: u64 = charge.uncached_bytes() + charge.swap_bytes;
         let is_full: bool = charge.uncached_bytes() > limit_bytes / 100 * FULL_PERCENT;
         let thrashes: bool = self.keeps_thrashing(seen, is_full);
-        let is_doubled: bool = self.is_swap_beside_limit.load(Ordering::Relaxed);
-        let limit_bytes: u64 = if is_doubled { limit_bytes.saturating_mul(2) } else { limit_bytes };
         if !thrashes && (bytes <= limit_bytes || !seen.was_over) {
             seen.was_over = bytes > limit_bytes;
             return;
@@ -227,14 +207,11 @@ mod tests {
             [(); 2].map(|()| Command::new("sleep").arg("20").spawn().unwrap());
         write("cgroup.procs", &format!("{}\n{}\n", main.id(), tool.id()));
         write("memory.max", "100000000\n");
-        write("memory.oom.group", "1\n");
         write("memory.swap.max", "max\n");
         write("memory.current", "90000000\n");
         write("memory.swap.current", "60000000\n");
         write("memory.stat", "swapcached 20000000\ninactive_file 25000000\nactive_file 10000000\n");
         let memory = MemoryGroup::new(folder.path().into(), true);
-        memory.adopt().unwrap();
-        assert_eq!(read("memory.oom.group"), "0");
         let watch = MemoryWatch::new(Group::new(folder.path().into()), memory, main.id(), Some(7));
         let check = |swap| {
             watch.seen().measured_at = None;
@@ -243,11 +220,6 @@ mod tests {
         };
         assert_eq!([SwapState::Refused, SwapState::Usable].map(check), ["0", "7"]);
         write("memory.swap.current", "70000000\n");
-        watch.allow_swap_beside_limit(true);
-        check(SwapState::Usable);
-        check(SwapState::Usable);
-        assert!(!watch.has_killed(), "release 0.3.0 allowed this sum");
-        watch.allow_swap_beside_limit(false);
         check(SwapState::Usable);
         assert!(!watch.has_killed(), "one measurement may be torn");
         check(SwapState::Usable);

@@ -300,11 +300,6 @@ fn landlock_version() -> usize {
     [ABI::V1, ABI::V2, ABI::V3, ABI::V4, ABI::V5, LANDLOCK].into_iter().take_while(offers).count()
 }
 
-/// Returns whether this kernel's Landlock has rules for TCP ports.
-pub(crate) fn has_port_rules() -> bool {
-    landlock_version() >= 4
-}
-
 /// Returns whether this kernel also keeps a limited agent from Unix sockets outside `/run`.
 pub fn hides_all_sockets() -> bool {
     let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);

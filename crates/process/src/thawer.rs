@@ -94,9 +94,7 @@ fn start() -> io::Result<PipeWriter> {
     let (reader, writer) = io::pipe()?;
     // A stopped reader must not stop this process as well.
     ioctl_fionbio(&writer, true)?;
-    // An older `fleet-launch` ignores the argument and reads its standard input to the end. The
-    // input is therefore empty, which makes an older version fail at once, and the pipe is the
-    // standard output.
+    // `fleet-launch` expects the pipe as its standard output.
     let status = Command::new(&program)
         .arg(THAW)
         .env_clear()

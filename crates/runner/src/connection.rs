@@ -4,12 +4,11 @@
 //! |---|---|---|
 //! | `login` | `token` | `welcome` |
 //! | `turn` | the fields of [`Message`] | any number of `delta`, then `reply`, each with `text` |
-//! | `turn_in_folder` | the same | the same; a runner that would ignore `task` refuses this type |
+//! | `turn_in_folder` | the same | the same; only a daemon of release 0.7.0 sends this type |
 //! | `cancel` | `request` | `cancelled` |
 //!
 //! Any answer may be `failed` instead, with `error.message`. A runner keeps running during an
-//! upgrade, so newer hosts must keep to these messages. The last answer of a turn has `details`,
-//! unless the runner is of an earlier release.
+//! upgrade, so newer hosts must keep to these messages. The last answer of a turn has `details`.
 
 use std::{
     io::{self, Read, Write},

@@ -11,8 +11,7 @@ use serde_json::Value;
 
 pub use crate::usage::{Usage, UsageSource};
 
-/// Environment variable with the whole [`Turn`]. The argument has only the keys that runners of
-/// earlier releases accept.
+/// Environment variable in which a daemon of release 0.7.0 passes the whole [`Turn`].
 pub const TURN_VARIABLE: &str = "FLEET_TURN";
 /// Environment variable that tells a program the folder of its task.
 pub const FOLDER_VARIABLE: &str = "FLEET_TASK_DIR";
@@ -138,8 +137,7 @@ pub struct Part {
     /// Values that a message contains at least; all other messages are ignored.
     pub when: Value,
     /// Values of messages that are ignored in spite of `when`. An empty table stands for any value.
-    // The runner of an earlier release does not know the key.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub unless: Vec<Value>,
     /// Path of the wanted values, such as `/payload/items/*/text`. `*` stands for every item of a
     /// list or table.

@@ -66,7 +66,7 @@ impl Runner {
 
     /// Runs a turn with these fields.
     fn turn(&self, mut fields: Value) -> (String, Value) {
-        fields["type"] = "turn_in_folder".into();
+        fields["type"] = "turn".into();
         self.send(&fields).rest()
     }
 

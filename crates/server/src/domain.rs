@@ -41,11 +41,6 @@ pub(crate) struct Source {
     settings: watch::Sender<Option<GetSiteResponse>>,
 }
 
-/// Returns whether a voter lacks the service. The gate of an older release refuses the call.
-fn is_too_old(refusal: &Status) -> bool {
-    refusal.code() == Code::Unimplemented || reason(refusal).as_deref() == Some("NOT_ALLOWED")
-}
-
 impl Source {
     pub(crate) fn new(routes: Routes, voters: watch::Receiver<Vec<Member>>) -> Arc<Self> {
         Arc::new(Self { routes, voters, settings: watch::Sender::new(None) })
@@ -72,13 +67,8 @@ impl Source {
         loop {
             let ask =
                 |mut it: SiteServiceClient<_>| async move { it.get_site(GetSiteRequest {}).await };
-            match self.ask_leader(CALL_MAX, ask).await {
-                Ok(settings) => self.publish(settings),
-                // No domain can be set while a node is that old.
-                Err(refusal) if is_too_old(&refusal) && self.settings.borrow().is_none() => {
-                    self.publish(GetSiteResponse::default());
-                }
-                Err(_) => {}
+            if let Ok(settings) = self.ask_leader(CALL_MAX, ask).await {
+                self.publish(settings);
             }
             sleep(pause).await;
         }

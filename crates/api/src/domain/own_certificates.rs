@@ -62,7 +62,6 @@ impl Api {
         let asked = nodes.into_iter().flatten().map(async |(id, address)| {
             match timeout(ASKING_MAX, ports::ask(&self.identity, id, &address, &[])).await {
                 Ok(Reaction::Tried { certified, .. }) => Some((id, certified?)),
-                Ok(Reaction::TooOld) => None,
                 _ => Some((id, Vec::new())),
             }
         });

@@ -259,7 +259,7 @@ impl Holder {
 /// Returns the holder of a certificate; none if the certificate is not of `cluster`. TLS has
 /// checked the signature already.
 ///
-/// The last name counts. Earlier releases read the first name, which says less.
+/// The last name counts, because a voter's name follows that of its node, and root's that of admins.
 pub(crate) fn holder(cluster: &ClusterId, der: &[u8]) -> Option<Holder> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let names = certificate.subject_alternative_name().ok()??;

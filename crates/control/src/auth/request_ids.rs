@@ -14,7 +14,7 @@ tokio::task_local! {
 }
 
 /// Returns whether a fleet's call keeps its id as stated, because the state has its first attempt
-/// under that id. Releases before 0.7.0 stored all ids so.
+/// under that id. Apply rules before 11 stored all ids so.
 pub(super) fn stays_plain(state: &State, stated: &str) -> bool {
     stated
         .parse()

@@ -34,8 +34,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 async fn echo(channel: Result<Channel, Status>, bytes: usize, limit: Duration) -> bool {
     let Ok(mut client) = channel.map(MachineServiceClient::new) else { return false };
     let answer = timeout(limit, client.echo(EchoRequest { payload: vec![0; bytes] })).await;
-    // A node of an earlier release can only refuse the call.
-    answer.is_ok_and(|it| it.err().is_none_or(|status| status.code() == Code::Unimplemented))
+    answer.is_ok_and(|it| it.is_ok())
 }
 
 async fn compare(usual: impl Future<Output = bool>, small: impl Future<Output = bool>) -> Echoed {

@@ -231,7 +231,6 @@ pub(crate) const METHODS: &[Method<'static>] = &[
     row("/fleet.internal.host.v1.ActionLogService/ReadActions", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/Assign", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/WatchObserved", Voters, CalledNode),
-    row("/fleet.internal.host.v1.AgentHostService/TailLogs", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/SyncHomes", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/ListPoints", Voters, CalledNode),
     row("/fleet.internal.host.v1.AgentHostService/TidyHome", Voters, CalledNode),

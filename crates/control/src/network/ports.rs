@@ -1,7 +1,6 @@
 //! Tries the ports of other machines, lets other nodes try ports, and compares clocks on the way.
 //!
-//! A try is a plain TCP connection. So it also works towards a node of an earlier release, and
-//! towards a machine that has no certificate yet.
+//! A try is a plain TCP connection. So it also works towards a machine that has no certificate yet.
 
 use std::{collections::BTreeMap, io, time::Duration};
 
@@ -96,11 +95,9 @@ pub enum Reaction {
         blocked: Blocked,
         /// Milliseconds by which the node's clock is ahead of this machine's clock.
         ahead_ms: i64,
-        /// DNS names that the node serves with its own certificate; none if it does not say.
+        /// DNS names that the node serves with its own certificate; none while it starts.
         certified: Option<Vec<String>>,
     },
-    /// The daemon runs, but its release cannot try ports.
-    TooOld,
     /// The daemon runs, but refuses certificates because of its clock.
     WrongClock,
     /// No daemon of this cluster answers, for this reason.
@@ -121,10 +118,6 @@ async fn ask_at(identity: &Identity, node: NodeId, at: &str, ports: &[String]) -
             ahead_ms: ahead_ms(Timestamp(answer.time_ms), sent, clock::now()),
             certified: answer.own_certificate.map(|it| it.names),
         },
-        // The API listener of an earlier release allows only operators to call unknown methods.
-        Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Reaction::TooOld
-        }
         Err(status) if is_refused_by_clock(&status) => Reaction::WrongClock,
         Err(status) => Reaction::Silent(cause(&status)),
     }

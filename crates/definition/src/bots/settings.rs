@@ -197,7 +197,7 @@ fn for_tuning(bot: &Bot) -> String {
     all.to_string()
 }
 
-/// Returns the stated keys of the web chat that the installations of release 0.6.0 would ignore.
+/// Returns the stated keys of the web chat that only the gateway's tuning carries out.
 pub(super) fn web_chat(bot: &Bot) -> Option<Map<String, Value>> {
     let channel = bot.channels.get("web")?;
     let texts = channel.look().into_iter().filter(|it| !it.1.is_empty());
@@ -226,7 +226,7 @@ impl<'a> BotSettings<'a> {
         Ok(Self { definition, table, bot, cases, values })
     }
 
-    /// Returns whether the bot has a key that the installations of release 0.5.0 would ignore.
+    /// Returns whether the bot has a key that needs the file `bot.support` in the installation.
     pub(super) fn needs_support(&self) -> bool {
         let bot = self.bot;
         bot.node_tools().next().is_some()

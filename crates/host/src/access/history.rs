@@ -322,13 +322,7 @@ impl Call {
         let guests = [guest.to_owned()].into_iter().chain(std::mem::take(&mut reply.guests));
         let guests: Vec<String> = guests.take(ERASED_IDS_MAX).collect();
         let request = RecordErasureRequest { agent: id.to_string(), erasure, guests };
-        if !erasures::record(host.shared(), &request).await.map_err(unrecorded)? {
-            reply.remains.push(
-                "A restore would bring the guest back, because a voter runs an earlier release. \
-                 Repeat the erasure after the upgrade."
-                    .into(),
-            );
-        }
+        erasures::record(host.shared(), &request).await.map_err(unrecorded)?;
         copied
     }
 

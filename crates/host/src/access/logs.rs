@@ -68,10 +68,7 @@ pub struct Logs {
 
 impl Logs {
     /// Returns the last lines of a log, and all further text if the request asks for it.
-    pub(crate) async fn tail(
-        &self,
-        request: TailLogsRequest,
-    ) -> Result<Answers<TailLogsResponse>, Status> {
+    async fn tail(&self, request: TailLogsRequest) -> Result<Answers<TailLogsResponse>, Status> {
         let agent = request.agent.unwrap_or_default();
         let id = parse_agent(&agent.fleet, &agent.agent)
             .map_err(|e| Status::invalid_argument(e.to_string()))?;

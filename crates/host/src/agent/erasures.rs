@@ -25,7 +25,7 @@ use fleet_supervision::Fault;
 use fleet_types::{AgentId, NodeId, limits::ERASED_GUESTS_MAX};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{runtime::Handle, task::spawn_blocking};
-use tonic::{Code, Response, Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use crate::{
     agent::context::NodeState,
@@ -127,8 +127,8 @@ impl Erasures {
     }
 }
 
-/// Returns the leader's answer, or an empty one if a voter is of an earlier release.
-async fn ask<T: Default, F: Future<Output = Result<Response<T>, Status>>>(
+/// Returns the leader's answer.
+async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
     node: &NodeState,
     call: impl Fn(InboxServiceClient<Channel>) -> F,
 ) -> Result<T, String> {
@@ -136,9 +136,6 @@ async fn ask<T: Default, F: Future<Output = Result<Response<T>, Status>>>(
     let link = |voter: NodeId, address: &str| node.homes.link(voter, address);
     match ask_leader(voters, node.context.node, link, call).await {
         Ok(answer) => answer.ok_or_else(|| "no leader answers".into()),
-        Err(it) if matches!(it.code(), Code::Unimplemented | Code::PermissionDenied) => {
-            Ok(T::default())
-        }
         Err(it) => Err(it.message().into()),
     }
 }
@@ -165,9 +162,6 @@ pub(super) fn prepare(
         let request = &ListErasuresRequest { agent: id.to_string(), earlier_agent };
         let asking = ask(node, |mut it| async move { it.list_erasures(request.clone()).await });
         listed = Handle::current().block_on(asking).map_err(failed)?;
-        if listed.key.is_empty() && erasures.last != 0 {
-            return Err(failed("a voter refuses to list them".into()));
-        }
     } else if !is_bot || note.agent == id.to_string() {
         return Ok(());
     }
@@ -184,13 +178,10 @@ pub(crate) async fn note(erasures: Erasures) -> io::Result<u64> {
     spawn_blocking(noting).await?.map(|()| number)
 }
 
-/// Stores an erasure in the log. Returns false if a voter is too old for that.
-pub(crate) async fn record(
-    node: &NodeState,
-    request: &RecordErasureRequest,
-) -> Result<bool, String> {
+/// Stores an erasure in the log.
+pub(crate) async fn record(node: &NodeState, request: &RecordErasureRequest) -> Result<(), String> {
     let asking = ask(node, |mut it| async move { it.record_erasure(request.clone()).await });
-    Ok(asking.await?.is_recorded)
+    asking.await.map(drop)
 }
 
 #[cfg(test)]

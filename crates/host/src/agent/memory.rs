@@ -35,11 +35,7 @@ pub(super) fn with_default_limit(
     assignment: &Assignment,
     mut plan: Plan,
 ) -> Plan {
-    if plan.limits.memory_bytes == 0
-        && plan.idle != IdleMode::Stay
-        && node.context.has_swap
-        && !assignment.swap_beside_limit()
-    {
+    if plan.limits.memory_bytes == 0 && plan.idle != IdleMode::Stay && node.context.has_swap {
         plan.limits.memory_bytes = default_limit(assignment).unwrap_or(0);
     }
     plan
@@ -82,16 +78,7 @@ impl Task {
             memory.map(|memory| Arc::new(MemoryWatch::new(self.group.clone(), memory, pid, swap)));
         let started_at: Option<Instant> = self.stopper().map(|_| self.launched_at);
         *self.idling.rest.process() = Process { pid, watch, started_at, obstacle: String::new() };
-        self.follow_swap_setting();
         self.idling.rest.join_ticks();
-    }
-
-    /// Tells the watch of the running process whether swap counts towards the limit.
-    pub(super) fn follow_swap_setting(&self) {
-        if let Some(watch) = &self.idling.rest.process().watch {
-            // A leader that states nothing may be of release 0.3.0, and an upgrade must not kill.
-            watch.allow_swap_beside_limit(self.assignment.swap_beside_limit.unwrap_or(true));
-        }
     }
 
     /// Takes over the memory of a process that an earlier daemon started.

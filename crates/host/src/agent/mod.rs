@@ -525,7 +525,6 @@ impl Task {
             self.edits = Edits::default();
         }
         self.begin_trial(&old);
-        self.follow_swap_setting();
         self.follow_route_ports(&old);
         moved || old.restarts != self.assignment.restarts
     }

@@ -55,8 +55,7 @@ impl Task {
         }
     }
 
-    /// Finds out which version of the runtime an adopted process runs, and notes it in the HOME.
-    /// Earlier releases did not note it.
+    /// Finds out which version of the runtime an adopted process runs.
     fn find_version(&mut self) {
         // An outdated process runs the version of an earlier assignment.
         if self.outdated {
@@ -64,10 +63,6 @@ impl Task {
         }
         let process = self.child.as_ref().map_or(0, Child::pid);
         self.version = self.node.context.running_version(&self.assignment, process);
-        if let Some(version) = self.version.clone() {
-            let (node, id) = (self.node.clone(), self.id.clone());
-            tokio::task::spawn_blocking(move || node.homes.note_version(&id, &version));
-        }
     }
 
     /// Takes over a launched process, or records why the launch failed.

@@ -20,10 +20,9 @@ pub(crate) struct StartKey {
     pub(crate) start: u32,
     /// Random number, so that a daemon that lost count of the starts does not reuse a key.
     pub(crate) salt: u32,
-    /// Uid of the agent, because an earlier agent with the same name had another one; 0 in keys of
-    /// earlier versions.
+    /// Uid of the agent, because an earlier agent with the same name had another one.
     pub(crate) uid: u32,
-    /// Length of the log at the start, in bytes; none in keys of earlier versions.
+    /// Length of the log at the start, in bytes; none for a helper.
     pub(crate) log: Option<u64>,
 }
 
@@ -44,7 +43,7 @@ impl StartKey {
     /// Returns whether this start belongs to `assignment`.
     pub(crate) fn is_of(&self, assignment: &Assignment) -> bool {
         self.generation == assignment.generation
-            && (self.uid == 0 || self.uid == assignment.uid)
+            && self.uid == assignment.uid
             && self.agent.fleet.as_str() == assignment.fleet
             && self.agent.agent.as_str() == assignment.agent
     }
@@ -63,13 +62,13 @@ impl FromStr for StartKey {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let parts: Vec<&str> = text.split([':', '/']).collect();
-        let [fleet, agent, generation, restarts, start, salt, later @ ..] = parts.as_slice() else {
+        let [fleet, agent, generation, restarts, start, salt, uid, log @ ..] = parts.as_slice()
+        else {
             return Err(());
         };
-        let (uid, log) = match later {
-            [] => ("0", None),
-            [uid] => (*uid, None),
-            [uid, log] => (*uid, Some(*log)),
+        let log: Option<u64> = match log {
+            [] => None,
+            [log] => Some(log.parse().map_err(drop)?),
             _ => return Err(()),
         };
         Ok(Self {
@@ -79,7 +78,7 @@ impl FromStr for StartKey {
             start: start.parse().map_err(drop)?,
             salt: salt.parse().map_err(drop)?,
             uid: uid.parse().map_err(drop)?,
-            log: log.map(str::parse).transpose().map_err(drop)?,
+            log,
         })
     }
 }
@@ -101,8 +100,7 @@ mod tests {
             log: Some(9),
         };
         assert_eq!(key.to_string().parse(), Ok(key.clone()));
-        let of_before = StartKey { uid: 0, log: None, ..key.clone() };
-        assert_eq!("demo/a-1:3:1:2:77".parse(), Ok(of_before.clone()));
+        assert_eq!("demo/a-1:3:1:2:77:5".parse(), Ok(StartKey { log: None, ..key.clone() }));
         let told = Assignment {
             fleet: "demo".into(),
             agent: "a-1".into(),
@@ -110,10 +108,10 @@ mod tests {
             uid: 5,
             ..Assignment::default()
         };
-        assert!(key.is_of(&told) && of_before.is_of(&told));
+        assert!(key.is_of(&told));
         assert!(!key.is_of(&Assignment { uid: 6, ..told.clone() }));
         assert!(!key.is_of(&Assignment { generation: 2, ..told }));
-        for text in ["", "demo/a", "demo/a:1:2:3", "demo/a:x:2:3:4", "demo:a:1:2:3:4:5:6:7"] {
+        for text in ["", "demo/a", "demo/a:1:2:3", "demo/a:x:2:3:4:5", "demo:a:1:2:3:4:5:6:7"] {
             assert_eq!(text.parse::<StartKey>(), Err(()), "{text}");
         }
     }

@@ -78,11 +78,7 @@ fn read(
     let wanted: PartNames = tuning.wanted(stated.map(String::as_str));
     let report: Option<Vec<u8>> =
         home_files::read_record(Path::new(&home(id)), assignment.uid, REPORT, REPORT_BYTES_MAX);
-    let applied: PartNames = match (report, &installed) {
-        (Some(report), _) if !report.is_empty() => tuning.parse(&String::from_utf8_lossy(&report)),
-        (_, Some(installed)) => &tuning.find_unreported(installed) & &wanted,
-        (_, None) => PartNames::new(),
-    };
+    let applied: PartNames = tuning.parse(&String::from_utf8_lossy(&report.unwrap_or_default()));
     let installed: PartNames = installed.map(|it| tuning.find_installed(&it)).unwrap_or_default();
     Some(Parts { wanted, installed, applied, model })
 }

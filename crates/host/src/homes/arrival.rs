@@ -178,10 +178,7 @@ impl NodeHomes {
     /// Notes for the leader that the HOME is missing on a node, and returns the refusal to start.
     fn refuse_missing(&self, agent: &AgentId, label: HomeLabel, node: &str) -> Refusal {
         self.starts.note_missing(agent, label, SystemTime::now());
-        refused(format!(
-            "its HOME is missing on {node}; the leader looks for a copy once all voters run version \
-             0.3.0 or later"
-        ))
+        refused(format!("its HOME is missing on {node}; the leader looks for a copy"))
     }
 
     /// Notes that the agent starts with the HOME here. This blocks.

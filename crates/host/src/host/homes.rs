@@ -64,7 +64,7 @@ impl Host {
         homes.numbers.set_epoch(request.epoch);
         let with_further_writes = homes.examine_abandoned(request.abandoned, |it| self.skipped(it));
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
-        homes.serving.readers.set(request.readers);
+        homes.serving.readers.set(&request.readers.unwrap_or_default());
         let (missing, purged, purged_fleets) = {
             // An order may be older than the assignment that brought its agent here. Hold the state
             // until the orders are stored, so that no agent arrives in between.

@@ -47,7 +47,7 @@ fn probe_bytes(begun_ms: u64, period: Duration) -> Vec<u8> {
 }
 
 /// Returns the time until which the previous daemon of this data directory may have worked; none
-/// if that daemon was of release 0.2.0 or older. Call this before the disk probe starts.
+/// if no daemon has noted such a time. Call this before the disk probe starts.
 pub fn previous_daemon(directory: &Path) -> Option<SystemTime> {
     let bytes = fs::read(directory.join(DATA_PROBE)).ok()?;
     let until_ms = u64::from_le_bytes(bytes.get(8..16)?.try_into().ok()?);

@@ -79,8 +79,7 @@ impl Separation {
         };
         let fleet: u64 = self.fleets.hash_one(&assignment.fleet);
         let fleet = if planted(Mutant::OneFleetForPorts) { 0 } else { fleet };
-        let rules: PortRules =
-            PortRules::new(fleet, block(assignment), assignment.is_separated, audience);
+        let rules: PortRules = PortRules::new(fleet, block(assignment), audience);
         self.filter.set(assignment.uid, &rules)?;
         self.agents.lock().expect("no holder panics").insert(assignment.uid, id);
         Ok(())

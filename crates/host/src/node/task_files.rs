@@ -65,7 +65,6 @@ pub struct TaskFolder {
     agent: AgentId,
     task: TaskId,
     revision: u64,
-    /// 0 if the voters are too old to remember an archive.
     keep_seconds: u64,
     /// True if the folder's content can only stem from an earlier attempt.
     is_stale: bool,
@@ -339,11 +338,6 @@ impl TaskFolder {
             stored
         } else {
             let outputs: Vec<Output> = folders.outputs(folder)?;
-            if self.keep_seconds == 0 {
-                let mut answer: RunAttemptResponse = ended(End::Replied, text);
-                answer.is_cut |= !outputs.is_empty();
-                return Ok(answer);
-            }
             let mut stored: io::Result<Archive> = folders.store_result(&name, &text, &outputs);
             if stored.as_ref().is_err_and(is_disk_fault) && !self.has_session {
                 // These parts would go after the reply anyway, and their room may suffice.

@@ -165,9 +165,7 @@ impl HttpApi {
             repeats: ChatRepeats::from_word(header(head, REPEATS_HEADER)?.unwrap_or("default"))
                 .map_err(|why| Refusal::invalid_field("Fleet-Repeats", &why))?,
             wants_events: wants_events(head)?,
-            repeats_on_older_nodes: self.backend.chats_run_once() == Some(false),
         };
-        let retries_run_again = sender.retries_run_again;
         let wants_final_status = wants_final_status(head)?;
         let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
         let arrived: Instant = Instant::now();
@@ -207,7 +205,7 @@ impl HttpApi {
             Err(it) if is_langchain(head) => (Err(it.with_langchain_status()), None),
             Err(it) => (Err(it.clone()), Some(it).filter(Refusal::invites_forbidden_repeat)),
         };
-        ticket.answered(failure.filter(|_| !retries_run_again));
+        ticket.answered(failure);
         answer
     }
 }

@@ -17,7 +17,7 @@ impl HttpApi {
             let why: String = format!("there is no {:.20} {PATH}: use POST", head.method.as_str());
             return Err(Refusal::new(StatusCode::NOT_FOUND, "ROUTE_NOT_FOUND", why));
         }
-        // Agents go on after a status 4xx, because older daemons answer with 404.
+        // The refusal is no 4xx, because gateways go on after such a status.
         let _place: Place = self
             .place(
                 format!("the HOME of agent {}", holder.id),

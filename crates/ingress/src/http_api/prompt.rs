@@ -29,8 +29,6 @@ pub(super) struct Envelope {
     pub(super) repeats: ChatRepeats,
     /// Value of the header `Fleet-Events`.
     pub(super) wants_events: bool,
-    /// The cluster's default, for voters of earlier releases.
-    pub(super) repeats_on_older_nodes: bool,
 }
 
 /// The fields that matter. Settings of a model, such as `temperature`, are the agent's own affair.
@@ -82,7 +80,6 @@ pub(super) struct Prompt {
     pub(super) wants_json: bool,
     pub(super) wants_events: bool,
     pub(super) repeats: ChatRepeats,
-    pub(super) repeats_on_older_nodes: bool,
 }
 
 impl Request {
@@ -231,7 +228,7 @@ impl Prompt {
         let (mut text, attachments): (String, Vec<Attachment>) = messages::join(field, &all)?;
         let demand: Option<String> = request.demand_for_json(envelope.api)?;
         text.extend(demand.as_deref());
-        // Nodes of earlier releases ignore `no_commands`.
+        // `no_commands` covers only the signs that the runtime's definition names.
         if text.trim_start().starts_with(['/', '!']) {
             text = format!("Message:\n{text}");
         }
@@ -252,7 +249,6 @@ impl Prompt {
             wants_json: demand.is_some(),
             wants_events: envelope.wants_events,
             repeats: envelope.repeats,
-            repeats_on_older_nodes: envelope.repeats_on_older_nodes,
             previous_response_id: request.previous_response_id,
         })
     }

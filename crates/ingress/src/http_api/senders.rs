@@ -78,8 +78,6 @@ pub(super) struct Admitted {
     /// Makes calls with the sender's rights.
     pub(super) client: Client,
     pub(super) audience: Audience,
-    /// The cluster's setting of that name.
-    pub(super) retries_run_again: bool,
     pub(super) place: Arc<Place>,
 }
 
@@ -191,12 +189,7 @@ impl HttpApi {
     pub(super) fn admit_agent(&self, id: &AgentId) -> Result<Admitted, Refusal> {
         let place =
             self.place(format!("agent {id}"), Some(id.fleet.as_str()), OF_AGENT_MAX)?.into();
-        Ok(Admitted {
-            client: self.client(Sender::Agent(id))?,
-            audience: Audience::Agent,
-            place,
-            retries_run_again: false,
-        })
+        Ok(Admitted { client: self.client(Sender::Agent(id))?, audience: Audience::Agent, place })
     }
 
     /// Lets a voter confirm the token of a request. Anybody can get these refusals, so they name
@@ -227,12 +220,7 @@ impl HttpApi {
         })?;
         let fleet = caller.grant.as_ref().and_then(|it| it.fleet_ids.first()).map(String::as_str);
         let place = self.place(format!("the grant {}", token.name), fleet, OF_GRANT_MAX)?.into();
-        Ok(Admitted {
-            client,
-            audience: Audience::Role(caller.role()),
-            place,
-            retries_run_again: false,
-        })
+        Ok(Admitted { client, audience: Audience::Role(caller.role()), place })
     }
 }
 

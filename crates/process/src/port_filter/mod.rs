@@ -31,7 +31,7 @@ const NAME: [u8; 16] = *b"fleet_ports\0\0\0\0\0";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Audience {
-    /// The owner's fleet, or all agents if the owner is not separated.
+    /// The owner's fleet.
     Fleet,
     /// All agents.
     All,
@@ -45,7 +45,8 @@ pub struct PortRules {
     fleet: u64,
     first_port: u16,
     port_count: u16,
-    is_separated: u32,
+    /// Makes the padding explicit, because the kernel reads all bytes of an entry.
+    padding: u32,
     audiences: [Audience; PORT_BLOCK_MAX as usize],
 }
 
@@ -54,17 +55,12 @@ impl PortRules {
     /// `audience` takes the number of a port within `block`.
     ///
     /// Ports that the kernel chooses have [`Audience::Fleet`].
-    pub fn new(
-        fleet: u64,
-        block: PortBlock,
-        is_separated: bool,
-        audience: impl Fn(u16) -> Audience,
-    ) -> Self {
+    pub fn new(fleet: u64, block: PortBlock, audience: impl Fn(u16) -> Audience) -> Self {
         let mut rules: Self = Self {
             fleet,
             first_port: block.base,
             port_count: block.size,
-            is_separated: is_separated.into(),
+            padding: 0,
             audiences: [Audience::Fleet; PORT_BLOCK_MAX as usize],
         };
         for (number, slot) in (0..block.size).zip(&mut rules.audiences) {
@@ -82,8 +78,8 @@ pub struct PortFilter {
 }
 
 impl PortFilter {
-    /// Loads the programs, with an empty table. No agent may bind `entry_port`, even without
-    /// separation, because that port can be free while the daemon restarts.
+    /// Loads the programs, with an empty table. No agent may bind `entry_port`, because that port
+    /// can be free while the daemon restarts.
     ///
     /// # Errors
     /// When this kernel does not support such programs.
@@ -92,11 +88,7 @@ impl PortFilter {
         let tagger: OwnedFd = EGRESS.load(NAME, &programs::tag_packet())?;
         let admit: OwnedFd = INGRESS.load(NAME, &programs::admit_packet(agents.fd()))?;
         let mut checks: Vec<(Hook, OwnedFd)> = vec![(INGRESS, admit)];
-        let rules = programs::BindRules {
-            entry_port,
-            ephemeral: ephemeral::ports()?,
-            limits_all_tcp: crate::sandbox::has_port_rules(),
-        };
+        let rules = programs::BindRules { entry_port, ephemeral: ephemeral::ports()? };
         for hook in BIND_HOOKS {
             let load = |sets_error: bool| {
                 hook.load(NAME, &programs::check_bind(agents.fd(), &rules, sets_error))

@@ -5,7 +5,7 @@
 
 use std::{mem::offset_of, ops::RangeInclusive, os::fd::RawFd};
 
-use fleet_types::limits::{PORT_BLOCK_MAX, TCP_ROUTE_PORTS};
+use fleet_types::limits::PORT_BLOCK_MAX;
 
 use super::{Audience, PortRules};
 use crate::bpf::{Instruction, answer, instruction};
@@ -81,8 +81,6 @@ pub(super) const fn tag(uid: u32) -> u32 {
 enum Label {
     Listener,
     KnownAudience,
-    CheckSender,
-    CheckPort,
     Refuse,
     Fail,
     Allow,
@@ -150,11 +148,6 @@ impl Program {
         self.registers(COPY, to, 0);
     }
 
-    fn allow_unless_separated(&mut self, rules: u8) {
-        self.memory(LOAD_32, 1, rules, offset_of!(PortRules, is_separated));
-        self.jump_if(1, EQUAL, 0, Label::Allow);
-    }
-
     /// Turns a port into its number within the block. A lower port becomes a huge number.
     fn number_in_block(&mut self, port: u8, rules: u8) {
         self.memory(LOAD_16, 1, rules, offset_of!(PortRules, first_port));
@@ -215,10 +208,6 @@ pub(super) fn admit_packet(table: RawFd) -> Vec<Instruction> {
 
     program.label(Label::KnownAudience);
     program.jump_if(AUDIENCE, EQUAL, Audience::All as i32, Label::Allow);
-    program.jump_if(AUDIENCE, EQUAL, Audience::Nobody as i32, Label::CheckSender);
-    program.allow_unless_separated(OWNER);
-
-    program.label(Label::CheckSender);
     // IPv4 makes such a copy before the packet gets its tag, so any agent may be the sender.
     program.memory(LOAD_32, 1, PACKET, PACKET_TYPE);
     program.jump_if(1, EQUAL, LOOPED_BACK, Label::Refuse);
@@ -240,11 +229,9 @@ pub(super) struct BindRules {
     pub(super) entry_port: u16,
     /// Ports that the kernel could give an agent.
     pub(super) ephemeral: Vec<RangeInclusive<u16>>,
-    /// True if TCP is limited for agents that are not separated, too, as Landlock would do here.
-    pub(super) limits_all_tcp: bool,
 }
 
-/// Lets no agent bind the entry port, and a separated agent only its own and ephemeral ports.
+/// Lets no agent bind the entry port, and each agent only its own and ephemeral ports.
 ///
 /// With `sets_error`, TCP fails with `EACCES`, as under Landlock. UDP fails with `EADDRINUSE`, so
 /// that a resolver that tries random ports can fall back to port 0.
@@ -260,15 +247,6 @@ pub(super) fn check_bind(table: RawFd, rules: &BindRules, sets_error: bool) -> V
     program.jump_if(PORT, EQUAL, rules.entry_port.into(), Label::Refuse);
     program.tag_from(GET_CURRENT_UID_GID);
     program.look_up(table, AGENT);
-    if rules.limits_all_tcp {
-        program.jump_if(TYPE, EQUAL, libc::SOCK_STREAM, Label::CheckPort);
-    }
-    // An agent that listened at the port of a TCP route would get the passwords of other fleets.
-    for port in TCP_ROUTE_PORTS {
-        program.jump_if(PORT, EQUAL, port.into(), Label::CheckPort);
-    }
-    program.allow_unless_separated(AGENT);
-    program.label(Label::CheckPort);
     for range in &rules.ephemeral {
         let first = i32::from(*range.start());
         program.registers(COPY, 1, PORT);

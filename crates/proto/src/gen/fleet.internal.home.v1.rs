@@ -63,8 +63,7 @@ pub struct RestingCopy {
     pub agent: ::prost::alloc::string::String,
     /// `base` of the last complete response.
     ///
-    /// 0 asks whether a first copy should wait, because a new agent is about to get its HOME. Release
-    /// 0.4.0 answers false.
+    /// 0 asks whether a first copy should wait, because a new agent is about to get its HOME.
     #[prost(uint64, tag = "3")]
     pub base: u64,
 }
@@ -165,7 +164,7 @@ pub struct SyncStart {
     #[prost(bool, tag = "20")]
     pub inherits: bool,
     /// The leader's `HomeSource.generation_min`. The call fails with the reason HOME_MISSING if the
-    /// node has no such state. Release 0.4.0 ignores the field.
+    /// node has no such state.
     #[prost(uint64, optional, tag = "21")]
     pub generation_min: ::core::option::Option<u64>,
     /// The caller has no copy yet, so the round must not delay the rounds of other copies.
@@ -455,7 +454,7 @@ pub struct SyncEnd {
     /// True if the caller may call ConfirmCopies instead of Sync.
     #[prost(bool, tag = "7")]
     pub is_resting: bool,
-    /// Identifies the line of states to which this state belongs; 0 from a node of release 0.2.0.
+    /// Identifies the line of states to which this state belongs.
     ///
     /// The caller saves its copy first, unless the copy is of this line or of the line `continues`.
     #[prost(uint64, tag = "20")]
@@ -466,7 +465,7 @@ pub struct SyncEnd {
     /// Time of the agent's last use, in milliseconds since 1970; 0 if it is unknown.
     #[prost(uint64, tag = "22")]
     pub used_at_ms: u64,
-    /// Digest of all paths and contents that the copy has after this response; unset before 0.6.0.
+    /// Digest of all paths and contents that the copy has after this response.
     #[prost(fixed64, optional, tag = "30")]
     pub digest: ::core::option::Option<u64>,
     /// `epoch` of the number of this state.

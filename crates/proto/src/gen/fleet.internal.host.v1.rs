@@ -197,9 +197,6 @@ pub struct FindAgentResponse {
     /// True if the owner has stopped the agent. The node may know nothing of such an agent.
     #[prost(bool, tag = "90")]
     pub is_stopped: bool,
-    /// True if the agent is about to leave the node, and is to run elsewhere.
-    #[prost(bool, tag = "91")]
-    pub is_moving: bool,
     /// Says whether the agent's fleet repeats chats after a lost reply; absent if it does not choose.
     #[prost(bool, optional, tag = "92")]
     pub repeats_chats: ::core::option::Option<bool>,
@@ -302,10 +299,10 @@ pub struct Assignment {
     /// True if a fleet lets the agent give tasks to its agents.
     #[prost(bool, tag = "230")]
     pub may_delegate: bool,
-    /// True if other fleets reach only `spec.open_ports`, and the agent binds only its own ports.
+    /// Always true. Without it, a host of release 0.7.0 would not separate the agent from other fleets.
     #[prost(bool, tag = "610")]
     pub is_separated: bool,
-    /// The cluster's setting of this name; absent if the leader is of release 0.4.0 or earlier.
+    /// Always false. Without it, a host of release 0.7.0 would allow swap beside the memory limit.
     #[prost(bool, optional, tag = "720")]
     pub swap_beside_limit: ::core::option::Option<bool>,
     /// Pause before the agent is tried again if it is parked for crashes; unset for never.
@@ -533,9 +530,6 @@ pub struct AssignRequest {
     #[prost(uint64, tag = "10")]
     pub number: u64,
     /// Ports of the node that are withheld from agents from now on.
-    ///
-    /// A host of an earlier release ignores `kept` and `freed` until it receives the complete list in
-    /// `quarantined`.
     #[prost(message, repeated, tag = "11")]
     pub kept: ::prost::alloc::vec::Vec<super::super::super::v1::PortBlock>,
     /// First ports of the blocks that are no longer withheld from agents.
@@ -813,11 +807,10 @@ pub struct Observation {
     pub ports_taken: ::prost::alloc::string::String,
     /// Unix user id of the agent.
     ///
-    /// It distinguishes the agent from an earlier one of the same name. 0 from a host of an earlier
-    /// release.
+    /// It distinguishes the agent from an earlier one of the same name.
     #[prost(uint32, tag = "11")]
     pub uid: u32,
-    /// Revision of the assignment that the host has carried out. 0 from a host of an earlier release.
+    /// Revision of the assignment that the host has carried out.
     #[prost(uint64, tag = "12")]
     pub revision: u64,
     /// The latest exit after which the host started the agent again.
@@ -865,7 +858,7 @@ pub struct Observation {
     #[prost(bool, tag = "60")]
     pub is_in_chat: bool,
     /// Time by the node's clock at which a fact of the agent's condition last changed, in milliseconds
-    /// since 1970. 0 from a host of an earlier release.
+    /// since 1970.
     #[prost(uint64, tag = "500")]
     pub since_ms: u64,
     /// True if the process has answered no readiness probe for 45 s.
@@ -878,11 +871,10 @@ pub struct Observation {
     #[prost(bool, tag = "1200")]
     pub is_curable: bool,
     /// True if the latest messages have failed, and the agent's previous version does not explain that.
-    /// Absent without such failures, and in the reports of earlier releases.
+    /// Absent without such failures.
     #[prost(bool, optional, tag = "1201")]
     pub are_failures_new: ::core::option::Option<bool>,
     /// True if this daemon has seen the agent reply to a message since the agent's last change or move.
-    /// Absent in the reports of earlier releases.
     #[prost(bool, optional, tag = "1310")]
     pub has_replied: ::core::option::Option<bool>,
     /// The latest planned stop that needed SIGKILL. Absent if `restarted` is later.
@@ -1018,7 +1010,7 @@ pub struct Restarted {
     /// Description of the exit, in words.
     #[prost(string, tag = "3")]
     pub why: ::prost::alloc::string::String,
-    /// `Assignment.definition` at the exit. 0 from a host of an earlier release.
+    /// `Assignment.definition` at the exit.
     #[prost(uint64, tag = "90")]
     pub definition: u64,
     /// True if the runtime asked for its repair with this exit, which is a normal step of an upgrade.
@@ -1035,7 +1027,7 @@ impl ::prost::Name for Restarted {
         "/fleet.internal.host.v1.Restarted".into()
     }
 }
-/// Request for AgentHostService.TailLogs.
+/// Request for LogService.TailLogs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TailLogsRequest {
     /// Name of the agent.
@@ -1064,7 +1056,7 @@ impl ::prost::Name for TailLogsRequest {
         "/fleet.internal.host.v1.TailLogsRequest".into()
     }
 }
-/// Response of AgentHostService.TailLogs.
+/// Response of LogService.TailLogs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TailLogsResponse {
     /// Log text.
@@ -1267,7 +1259,7 @@ pub struct SyncHomesRequest {
     /// `version` of the last report on earlier states that the caller has; 0 for none.
     #[prost(uint64, tag = "50")]
     pub histories_version: u64,
-    /// The keepers of the HOMEs on the called node. A leader of release 0.3.0 names none.
+    /// The keepers of the HOMEs on the called node.
     #[prost(message, optional, tag = "60")]
     pub keepers: ::core::option::Option<Keepers>,
     /// True if a new leader has not chosen keepers yet. The host then ignores `copies` and `keepers`.
@@ -1276,8 +1268,7 @@ pub struct SyncHomesRequest {
     /// Orders about the room on the disk of the HOMEs.
     #[prost(message, optional, tag = "90")]
     pub room: ::core::option::Option<RoomOrders>,
-    /// The nodes that may read HOMEs on the called node. Absent from a leader of release 0.3.0, whose
-    /// signed permissions are enough.
+    /// The nodes that may read HOMEs on the called node.
     #[prost(message, optional, tag = "170")]
     pub readers: ::core::option::Option<HomeReaders>,
     /// Agents whose lost messages may be on this node, so that their replaced HOMEs must not expire.
@@ -1853,7 +1844,7 @@ pub struct CheckRepositoryResponse {
     /// True for a folder on the file system of the node's HOMEs or of its operating system.
     #[prost(bool, tag = "2")]
     pub is_on_own_disk: bool,
-    /// True if the node has tried to write, read and delete an object. Release 0.4.0 does not try.
+    /// Always true. Without it, a leader of release 0.7.0 would take the target for untried.
     #[prost(bool, tag = "3")]
     pub has_tried_object: bool,
     /// The failure of the write, if the target may be full. Other failures fail the call.
@@ -2547,36 +2538,6 @@ pub mod agent_host_service_client {
                 );
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Streams the text that an agent wrote to its standard output and standard error.
-        pub async fn tail_logs(
-            &mut self,
-            request: impl tonic::IntoRequest<super::TailLogsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::TailLogsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::Codec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/fleet.internal.host.v1.AgentHostService/TailLogs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new(
-                        "fleet.internal.host.v1.AgentHostService",
-                        "TailLogs",
-                    ),
-                );
-            self.inner.server_streaming(req, path, codec).await
-        }
         /// Tells the host which copies of HOMEs it should keep, and returns all HOMEs and copies that it
         /// has.
         pub async fn sync_homes(
@@ -2921,17 +2882,6 @@ pub mod agent_host_service_server {
             tonic::Response<Self::WatchObservedStream>,
             tonic::Status,
         >;
-        /// Server streaming response type for the TailLogs method.
-        type TailLogsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::TailLogsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Streams the text that an agent wrote to its standard output and standard error.
-        async fn tail_logs(
-            &self,
-            request: tonic::Request<super::TailLogsRequest>,
-        ) -> std::result::Result<tonic::Response<Self::TailLogsStream>, tonic::Status>;
         /// Tells the host which copies of HOMEs it should keep, and returns all HOMEs and copies that it
         /// has.
         async fn sync_homes(
@@ -3174,52 +3124,6 @@ pub mod agent_host_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WatchObservedSvc(inner);
-                        let codec = crate::codec::Codec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/fleet.internal.host.v1.AgentHostService/TailLogs" => {
-                    #[allow(non_camel_case_types)]
-                    struct TailLogsSvc<T: AgentHostService>(pub Arc<T>);
-                    impl<
-                        T: AgentHostService,
-                    > tonic::server::ServerStreamingService<super::TailLogsRequest>
-                    for TailLogsSvc<T> {
-                        type Response = super::TailLogsResponse;
-                        type ResponseStream = T::TailLogsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TailLogsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as AgentHostService>::tail_logs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TailLogsSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -3981,7 +3885,7 @@ pub mod registration_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Records an event that only the calling node can notice. Since release 0.7.0.
+        /// Records an event that only the calling node can notice.
         pub async fn tell_news(
             &mut self,
             request: impl tonic::IntoRequest<super::TellNewsRequest>,
@@ -4071,7 +3975,7 @@ pub mod registration_service_server {
             tonic::Response<super::RenewCertificateResponse>,
             tonic::Status,
         >;
-        /// Records an event that only the calling node can notice. Since release 0.7.0.
+        /// Records an event that only the calling node can notice.
         async fn tell_news(
             &self,
             request: tonic::Request<super::TellNewsRequest>,
@@ -8002,7 +7906,7 @@ impl ::prost::Name for RecordErasureRequest {
 /// Response of InboxService.RecordErasure.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordErasureResponse {
-    /// False while a voter is of an earlier release.
+    /// Always true. Without it, a host of release 0.7.0 would warn that the log lacks the erasure.
     #[prost(bool, tag = "1")]
     pub is_recorded: bool,
 }
@@ -9365,7 +9269,7 @@ pub struct TryPortsResponse {
     /// Name that the operator gave the node.
     #[prost(string, tag = "3")]
     pub node_display_name: ::prost::alloc::string::String,
-    /// Absent while the daemon starts, and before release 0.6.0.
+    /// Absent while the daemon starts.
     #[prost(message, optional, tag = "4")]
     pub own_certificate: ::core::option::Option<OwnCertificate>,
 }

@@ -40,11 +40,9 @@ impl Agents {
     }
 
     async fn drop_calls(&self, request: &DropCallsRequest) -> Result<(), Status> {
-        match self.ask_leader(|mut it| async move { it.drop_calls(request.clone()).await }).await {
-            // A cluster with a voter of an earlier release holds no calls.
-            Err(it) if matches!(it.code(), Code::Unimplemented | Code::PermissionDenied) => Ok(()),
-            dropped => dropped.map(drop),
-        }
+        self.ask_leader(|mut it| async move { it.drop_calls(request.clone()).await })
+            .await
+            .map(drop)
     }
 
     /// Gives an order to an agent of this node. A block or an erasure also ends the guest's calls.

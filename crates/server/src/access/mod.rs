@@ -323,7 +323,7 @@ fn set_apart(message: &mut SendMessageRequest, caller: &str, role: GrantRole) {
     message.request_id =
         const_hex::encode(Sha256::digest(format!("{caller} {}", message.request_id)));
     message.no_commands = true;
-    // Nodes of earlier releases ignore `no_commands`.
+    // `no_commands` covers only the signs that the runtime's definition names.
     if may_be_command(&message.text, role) {
         message.text = format!("Message from {caller}:\n{}", message.text);
     }

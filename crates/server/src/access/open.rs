@@ -205,10 +205,6 @@ impl Backend for Agents {
         self.host.holder_of(key)
     }
 
-    fn chats_run_once(&self) -> Option<bool> {
-        self.routes.chats_run_once()
-    }
-
     fn members(&self) -> watch::Receiver<Vec<Member>> {
         self.host.members()
     }

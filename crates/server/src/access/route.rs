@@ -17,7 +17,7 @@ use std::{
 
 use fleet_client::{Identity, connect_for_one_call, connect_to_agents};
 use fleet_control::proposer::not_leader;
-use fleet_core::{Desired, Lifecycle, Rejection, State, model::NodeStatus};
+use fleet_core::{Desired, Rejection, State, model::NodeStatus};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::{from_rejection, reason, status},
@@ -61,14 +61,12 @@ fn place(state: &State, id: &AgentId) -> Option<Place> {
     let placement = agent.placement.as_ref()?;
     let node = state.nodes().get(&placement.node)?;
     let is_stopped = agent.desired == Desired::Stopped;
-    let is_moving = placement.evicting && !is_stopped && agent.lifecycle == Lifecycle::Live;
     let (node_display_name, api_address) = (node.name.to_string(), node.address.api.clone());
     Some(Place {
         node_id: node.id.0,
         node_display_name,
         api_address,
         is_stopped,
-        is_moving,
         repeats_chats: state.fleets().get(&id.fleet).and_then(|it| it.models.repeats_chats),
         chats_run_once: state.compatibility().chats_run_once,
         backup_days: state.backups().map_or(0, fleet_control::backup::retention::days_kept),
@@ -112,15 +110,11 @@ fn away(id: &AgentId, why: &str) -> Status {
 
 /// Returns the refusal of an agent's node with the reason that the cluster knows.
 ///
-/// A node has no assignment of an agent that was never to run there, and a node of an earlier
-/// release takes a move for a stop.
+/// A node has no assignment of an agent that was never to run there.
 pub(super) fn with_known_reason(refusal: Status, id: &AgentId, place: &Place) -> Status {
     match reason(&refusal).as_deref() {
         Some("AGENT_MOVED" | "AGENT_STOPPED") if place.is_suspended => suspended(id),
         Some("AGENT_MOVED") if place.is_stopped => stopped(id),
-        Some("AGENT_STOPPED") if place.is_moving => {
-            away(id, "is moving to another node; try again in a moment")
-        }
         _ => refusal,
     }
 }
@@ -135,11 +129,6 @@ impl Routes {
     ) -> Self {
         let (links, turn) = (Mutex::default(), AtomicUsize::default());
         Self { own, raft, members, identity, links, turn, voter: AtomicUsize::default() }
-    }
-
-    /// Returns the cluster's setting of that name; none on a worker.
-    pub(super) fn chats_run_once(&self) -> Option<bool> {
-        Some(self.raft.as_ref()?.read(|state| state.compatibility().chats_run_once))
     }
 
     /// Returns one of the connections to a node.

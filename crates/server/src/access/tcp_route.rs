@@ -56,12 +56,12 @@ impl Agents {
             call.metadata_mut().insert(ROUTE_HEADER, MetadataValue::from_static("1"));
         }
         let mut answers = node.open_connection(call).await.map_err(repeatable)?.into_inner();
-        let opened: Option<Part> =
-            answers.message().await.map_err(repeatable)?.and_then(|it| it.part);
-        // A node of an earlier release would let the answers pass without a copy.
-        if !matches!(opened, Some(Part::Opened(it)) if it.is_tcp_route) {
-            return Err(Status::unimplemented("the node knows no TCP routes"));
-        }
+        // The first answer only says that the connection is open.
+        answers
+            .message()
+            .await
+            .map_err(repeatable)?
+            .ok_or_else(|| Status::internal("the agent's node has opened no connection"))?;
         let answers = self.relay_reply(id, place, answers).map(|answer| match answer?.part {
             Some(Part::Data(data)) => Ok(data),
             _ => Err(Status::internal("the agent's node has sent no data")),

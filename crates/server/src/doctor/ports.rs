@@ -99,11 +99,6 @@ fn loses_packets(member: &Member) -> Finding {
     Finding::blocks(CHECK, message, action)
 }
 
-fn not_tried(node: &str) -> Finding {
-    let message = format!("{node} runs an earlier release, which cannot try this machine's ports");
-    Finding::warning(CHECK, message, "run `fleet-cluster doctor` again after its upgrade")
-}
-
 /// Warns if the clock of `other` is ahead of this machine's, or behind.
 fn compare_clocks(other: &str, ahead_ms: i64) -> Option<Finding> {
     (ahead_ms.unsigned_abs() > CLOCK_TOLERANCE_MS).then(|| {
@@ -144,12 +139,7 @@ pub async fn examine_cluster(
     // An address of another machine may lead here later, so its ports prove nothing yet.
     let is_here = resolve(place.api.host()).into_iter().any(is_own);
     let sent = clock::now();
-    let mut answer = match check_join(cluster, token, &place.address.api).await {
-        Err(JoinError::Refused(status)) if is_from_earlier_release(&status) => {
-            return Ok([examine_node(cluster).await, vec![not_tried("the cluster")]].concat());
-        }
-        answer => answer?,
-    };
+    let mut answer = check_join(cluster, token, &place.address.api).await?;
     let mut found = Vec::from_iter(compare_with_leader(&answer, sent));
     if is_here && answer.voters.iter().any(|voter| !voter.blocked.is_empty()) {
         // Try again, because packets get lost.
@@ -158,10 +148,7 @@ pub async fn examine_cluster(
     let checks = answer.voters.into_iter().map(|check| async move {
         let name = format!("node {}", check.display_name);
         let at = address_of(&check.voter.unwrap_or_default());
-        let mut inwards = match check.has_tried {
-            true => describe(&name, "this machine", &place.address, &check.blocked),
-            false => vec![not_tried(&name)],
-        };
+        let mut inwards = describe(&name, "this machine", &place.address, &check.blocked);
         if !is_here {
             inwards.iter_mut().for_each(|it| it.verdict = it.verdict.min(Verdict::Warning));
         }
@@ -169,12 +156,6 @@ pub async fn examine_cluster(
     });
     found.extend(join_all(checks).await.concat());
     Ok(found)
-}
-
-/// Returns whether the called node or the leader does not know the method `CheckJoin`.
-fn is_from_earlier_release(refusal: &tonic::Status) -> bool {
-    refusal.code() == tonic::Code::Unimplemented
-        || reason(refusal).as_deref() == Some("NOT_ALLOWED")
 }
 
 fn compare_with_leader(answer: &CheckJoinResponse, sent: Timestamp) -> Option<Finding> {
@@ -265,7 +246,6 @@ fn of_voter(
             );
             found.extend(compare_clocks(&name, ahead_ms));
         }
-        Reaction::TooOld => found.push(not_tried(&name)),
         Reaction::WrongClock => {
             let message = format!("{name} refuses certificates, because its clock is wrong");
             found.push(Finding::warning("clock", message, "run `fleet-cluster doctor` there"));

@@ -21,7 +21,6 @@ use super::Finding;
 /// Longest time to wait for the daemon's answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-const EARLIER_RELEASE: &str = "the daemon still runs an earlier release";
 const RESTART: &str = "`systemctl restart fleet-cluster`; the agents go on";
 
 /// Calls the daemon inside the machine, with the node's own certificate.
@@ -92,7 +91,6 @@ pub async fn readiness(
             let lack = outdated(&answer, version).or(absent(&answer)).or(awaited(&answer));
             lack.map_or(Ok(answer), Err)
         }
-        Err(status) if status.code() == Code::Unimplemented => Err(EARLIER_RELEASE.into()),
         Err(status) => Err(silence(&status)),
     })
 }
@@ -109,9 +107,6 @@ pub async fn examine_daemon(
     const CHECK: &str = "daemon";
     let answer = match ask(data, me).await? {
         Ok(answer) => answer,
-        Err(status) if status.code() == Code::Unimplemented => {
-            return Ok((vec![Finding::warning(CHECK, EARLIER_RELEASE, RESTART)], true));
-        }
         Err(status) => {
             if let Some(damage) = fleet_raft::find_damage(&data.raft()).filter(|_| me.voter) {
                 let message =

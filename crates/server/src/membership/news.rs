@@ -55,8 +55,7 @@ async fn is_settled(identity: &Identity, voter: &Member, request: TellNewsReques
         let channel = connect_node(identity, NodeId(voter.node_id), &voter.peer_address)?;
         RegistrationServiceClient::new(channel).tell_news(request).await
     };
-    let is_lasting =
-        |code| matches!(code, Code::Unimplemented | Code::PermissionDenied | Code::NotFound);
+    let is_lasting = |code| matches!(code, Code::PermissionDenied | Code::NotFound);
     let answer = timeout(PATIENCE, call).await;
     answer.is_ok_and(|it| it.err().is_none_or(|status| is_lasting(status.code())))
 }

@@ -27,7 +27,6 @@ fn report(observation: Arc<Observation>) -> WatchObservedResponse {
 #[fleet_proto::service]
 impl AgentHostService for ScriptedHost {
     type WatchObservedStream = Answers<WatchObservedResponse>;
-    type TailLogsStream = Answers<host::TailLogsResponse>;
     type ExportHomeStream = Answers<host::ExportHomeResponse>;
 
     async fn assign(&self, request: Request<AssignRequest>) -> Answer<AssignResponse> {
@@ -81,10 +80,6 @@ impl AgentHostService for ScriptedHost {
             purged_fleets: request.fleet_purges,
             ..Default::default()
         }))
-    }
-
-    async fn tail_logs(&self, _: Request<host::TailLogsRequest>) -> Answer<Self::TailLogsStream> {
-        no_files()
     }
 
     async fn list_points(

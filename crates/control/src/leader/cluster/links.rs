@@ -360,9 +360,9 @@ mod tests {
     }
 
     #[test]
-    fn only_ports_of_running_daemons_count_whatever_their_release() {
+    fn only_ports_of_running_daemons_count() {
         let silent = Reaction::Silent("no answer".into());
-        let found = judged([tried(&["n2:7402", "n3:7400"], 0), Reaction::TooOld, silent]);
+        let found = judged([tried(&["n2:7402", "n3:7400"], 0), tried(&[], 0), silent]);
         let link = Link { to: NodeId(2), address: "n2:7402".into(), from: NodeId(1) };
         assert_eq!(Vec::from_iter(found.blocked.into_keys()), [link]);
         assert!(found.clocks_ahead_ms.is_empty() && found.refusing.is_empty());

@@ -213,7 +213,7 @@ impl Trials<'_> {
             match timeout(limit, ask).await {
                 Ok(Ok(Some(trial))) if trial.state() == Verdict::Answered => trial,
                 Ok(Ok(Some(it))) => result(it.state(), format!("on {name}, {}", it.message)),
-                _ => result(Verdict::Pending, format!("{name} is away, or runs an older release")),
+                _ => result(Verdict::Pending, format!("{name} is away")),
             }
         })
     }

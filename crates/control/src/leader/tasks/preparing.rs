@@ -37,7 +37,7 @@ enum Call {
 async fn read_work(leader: &Leader, mut client: AttemptServiceClient<Channel>, agent: &AgentId) {
     let request: ReadWorkRequest = ReadWorkRequest { agent: agent.to_string() };
     let Ok(answer) = timeout(CALL_MAX, client.read_work(request)).await else { return };
-    // A host that is out of reach, or of an earlier release, gives no reason to wait.
+    // A host that is out of reach gives no reason to wait.
     let ReadWorkResponse { work, pause_ms } =
         answer.map(tonic::Response::into_inner).unwrap_or_default();
     let work: Work = if work.is_empty() { Work::Idle } else { Work::Other(work) };

@@ -64,19 +64,14 @@ pub(super) struct ChangeRouter {
     members: watch::Sender<Vec<Member>>,
     /// Changes when nodes may have been removed.
     removals: watch::Sender<()>,
-    /// The settings of assignments, and whether certificates are ended.
-    settings: watch::Sender<([bool; 3], bool)>,
+    /// True if parked agents are tried again, and true if certificates are ended.
+    settings: watch::Sender<(bool, bool)>,
 }
 
 /// Returns the voters, through which hosts reach the cluster.
 pub(in crate::leader) fn members(state: &State) -> Vec<Member> {
     let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
     voters.map(|node| voter(node.id, &node.address)).collect()
-}
-
-/// Returns the settings of the cluster that assignments carry.
-pub(super) fn settings(state: &State) -> [bool; 3] {
-    [state.separates_fleets(), state.compatibility().swap_beside_limit, state.retries_parked()]
 }
 
 /// Returns the node of every placed agent.
@@ -217,12 +212,12 @@ impl ChangeRouter {
     }
 
     /// Returns a receiver that changes with the settings of the cluster that all hosts get.
-    pub(super) fn settings(&self) -> watch::Receiver<([bool; 3], bool)> {
+    pub(super) fn settings(&self) -> watch::Receiver<(bool, bool)> {
         self.settings.subscribe()
     }
 
     fn note_settings(&self, state: &State) {
-        let now = (settings(state), state.certificates_ended().is_some());
+        let now = (state.retries_parked(), state.certificates_ended().is_some());
         self.settings.send_if_modified(|before| std::mem::replace(before, now) != now);
     }
 

@@ -152,7 +152,6 @@ pub(super) async fn run(leader: &Leader, node: NodeId, channel: Channel) -> ! {
     loop {
         match client.read_load(ReadLoadRequest {}).await {
             Ok(answer) => loads.note(node, answer.into_inner()),
-            // A host of an earlier release measures nothing.
             Err(_) => drop(loads.all().remove(&node)),
         }
         let mut latest = Instant::now() + VACANT_PAUSE;

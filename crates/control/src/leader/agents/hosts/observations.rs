@@ -9,11 +9,10 @@ use std::{
 
 use fleet_core::{self as core, Agent, Desired, scheduler::change::Progress};
 use fleet_proto::{
-    convert::{api::agent_state, condition::since_ms},
+    convert::api::agent_state,
     host::{InstalledChannels, InstalledTuning, Observation, Pace},
     v1::{self, agent::State},
 };
-use fleet_runtime::clock;
 use fleet_types::{AgentId, FleetName, NodeId};
 use tokio::time::Instant;
 
@@ -61,14 +60,12 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(10);
 /// Returns whether a report is about the agent's current placement, and not about an earlier
 /// placement or an earlier agent of the same name.
 pub(super) fn is_about(observation: &Observation, agent: &Agent) -> bool {
-    let same = observation.uid == 0 || observation.uid == agent.uid;
-    same && observation.generation == agent.generation.0
+    observation.uid == agent.uid && observation.generation == agent.generation.0
 }
 
-/// Returns whether the host knew the latest revision of the agent when it sent the report. Older
-/// hosts report no revision, which is 0 here.
+/// Returns whether the host knew the latest revision of the agent when it sent the report.
 pub(super) fn is_current(observation: &Observation, agent: &Agent) -> bool {
-    observation.revision == 0 || observation.revision == agent.revision.0
+    observation.revision == agent.revision.0
 }
 
 /// Returns whether a host confirms that nothing of the agent runs, in answer to its latest orders.
@@ -170,8 +167,7 @@ impl Observed {
 
     /// Returns the nodes that have a version of a runtime without a part of its tuning.
     ///
-    /// Without a `version`, every version counts. Nodes of earlier releases report no tuning, and
-    /// do not count.
+    /// Without a `version`, every version counts.
     pub fn nodes_without_tuning(
         &self,
         runtime: &str,
@@ -196,7 +192,7 @@ impl Observed {
     /// `channel`.
     ///
     /// Without a `version`, every version counts. A channel that some agent runs is not lacking,
-    /// because gateways of earlier releases have plugins in their HOMEs.
+    /// because a gateway may have the plugin in its HOME.
     pub fn lacks_channel(&self, runtime: &str, version: Option<&str>, channel: &str) -> bool {
         let lacks = {
             let nodes = self.channels.lock().expect("no holder panics");
@@ -249,17 +245,11 @@ impl Observed {
         reports: Vec<(AgentId, Observation)>,
         is_over: impl Fn(&AgentId) -> bool,
     ) {
-        for (id, mut observation) in reports {
+        for (id, observation) in reports {
             if observation.gone && is_over(&id) {
                 self.forget_agent(&id);
             } else {
                 let mut agents = self.agents.lock().expect("no holder panics");
-                let earlier = agents.get(&id);
-                if observation.since_ms == 0 {
-                    // Hosts of earlier releases do not date their reports.
-                    observation.since_ms =
-                        since_ms(earlier.map(|it| &*it.1), &observation, clock::cluster_now());
-                }
                 agents.insert(id, (node, observation.into()));
             }
         }
@@ -392,6 +382,7 @@ mod tests {
         let mut said = Observation {
             fleet: agent.id.fleet.to_string(),
             agent: agent.id.agent.to_string(),
+            uid: agent.uid,
             generation: agent.generation.0,
             revision: 6,
             ..Default::default()
@@ -422,8 +413,6 @@ mod tests {
         let (uid, generation) = (agent.uid, agent.generation.0);
         let said = Observation { gone: true, uid, generation, revision: 7, ..Default::default() };
         assert!(is_stopped(&said, &agent));
-        let of_before = Observation { uid: 0, revision: 0, ..said.clone() };
-        assert!(is_stopped(&of_before, &agent), "a host of before the two were said");
         for other in [
             Observation { gone: false, ..said.clone() },
             Observation { revision: 6, ..said.clone() },

@@ -43,7 +43,7 @@ use tokio::{
 use tonic::{Code, Status, transport::Channel};
 
 use super::{
-    changes::{ChangeQueue, members, settings},
+    changes::{ChangeQueue, members},
     files::{SentFiles, add_environment},
     first_agent::skips_test,
     loads, models,
@@ -82,7 +82,7 @@ pub(super) struct Session {
     /// Changes when nodes may have been removed.
     pub(super) removals: watch::Receiver<()>,
     /// Changes with the settings that all hosts get.
-    pub(super) settings: watch::Receiver<([bool; 3], bool)>,
+    pub(super) settings: watch::Receiver<(bool, bool)>,
 }
 
 /// Number of messages that this process has made for hosts. Each message carries its number, so
@@ -158,8 +158,8 @@ impl Session {
         // Later changes may be sent twice, which does no harm.
         self.forget_changes();
         let mut files = SentFiles::default();
-        let read = |it: &State| (self.complete_assignment(it, &mut files), settings(it));
-        let ((mut sent, complete), sent_settings) = self.leader.raft.read(read);
+        let read = |it: &State| (self.complete_assignment(it, &mut files), it.retries_parked());
+        let ((mut sent, complete), retries_parked) = self.leader.raft.read(read);
         let mut standing = (complete.role, complete.certificates_ended);
         client.assign(complete).await?;
         self.leader.observed.note_answer(self.node, Ok(()));
@@ -173,8 +173,8 @@ impl Session {
         let (mut unused, mut heard) = (Vec::new(), Some(BTreeSet::new()));
         let mut installed = InstalledRuntimes::new();
         let mut starting = BTreeSet::new();
-        // These settings are part of every assignment, so a change leads back to step 1.
-        while self.leader.raft.read(settings) == sent_settings {
+        // This setting is part of every assignment, so a change leads back to step 1.
+        while self.leader.raft.read(State::retries_parked) == retries_parked {
             tokio::select! {
                 () = self.changes.changed() => {
                     let keys = self.changes.take();
@@ -382,9 +382,9 @@ impl Session {
             may_delegate,
             last_erasure: state.last_erasure(&agent.id),
             tcp_routes: fleet_proto::convert::models::tcp_routes(&fleet.models),
-            is_separated: state.separates_fleets(),
+            is_separated: true,
             parked_retry_ms: state.retries_parked().then_some(self.leader.timers.parked_retry_ms),
-            swap_beside_limit: Some(state.compatibility().swap_beside_limit),
+            swap_beside_limit: Some(false),
             ..assignment
         })
     }

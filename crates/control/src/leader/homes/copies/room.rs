@@ -193,7 +193,7 @@ impl Inner {
 }
 
 impl Copies {
-    /// Stores the report of a host on its disk. Hosts of earlier releases send none.
+    /// Stores the report of a host on its disk.
     pub(in crate::leader) fn report_room(&self, node: NodeId, room: Option<DiskRoom>) {
         let rooms: &mut Rooms = &mut self.inner().rooms;
         rooms.since.get_or_insert_with(Instant::now);
