@@ -91,7 +91,8 @@ impl Admitted<'_> {
     /// Returns the first good answer, or else the error of the target that the agent has called.
     ///
     /// Every refusal leads to the next target, because proxies answer a wrong key or an unknown
-    /// model like an invalid request. A setting of the cluster turns that off.
+    /// model like an invalid request. The key `refusals_skip_fallbacks` turns that off, on the
+    /// called route or on the route that refuses.
     pub(super) async fn pass(
         &mut self,
         entry: &Entry,
@@ -100,8 +101,9 @@ impl Admitted<'_> {
         let mut queue: VecDeque<(&Target<'_>, bool)> =
             targets.iter().map(|it| (it, false)).collect();
         let mut error: Option<Failed> = None;
-        let ends_at_refusal =
-            entry.routes.borrow().as_ref().is_some_and(|it| it.refusals_skip_fallbacks);
+        let ends_at_refusal = |target: &Target<'_>| {
+            [&targets[0], target].iter().any(|it| it.route.refusals_skip_fallbacks)
+        };
         let mut refusing: Vec<&Target<'_>> = Vec::new();
         while let Some((target, is_deferred)) = queue.pop_front() {
             // A paused target comes last, so that a pause never refuses a call.
@@ -129,7 +131,7 @@ impl Admitted<'_> {
                 // The agent needs this error to repeat the call without the reference. A fallback
                 // would keep the conversation for good, or ignore the reference and its history.
                 Cause::Reference => return Err(failed),
-                Cause::Request if ends_at_refusal => return Err(failed),
+                Cause::Request if ends_at_refusal(target) => return Err(failed),
                 Cause::Request => refusing.push(target),
                 _ => {}
             }

@@ -16,14 +16,26 @@ fn parse_bot(name: &str) -> Result<AgentId, Status> {
     name.parse().map_err(|_| Status::invalid_argument("the bot's name is not valid"))
 }
 
+/// Gives every route the key `refusals_skip_fallbacks` if a leader of release 0.7.0 has the setting
+/// of that name. A later leader sets the flag only beside a route with the key.
+fn spread_setting(request: &mut SetRoutesRequest) {
+    let mut routes = request.fleets.values().flat_map(|fleet| fleet.routes.values());
+    if request.refusals_skip_fallbacks && !routes.any(|route| route.refusals_skip_fallbacks) {
+        for route in request.fleets.values_mut().flat_map(|fleet| fleet.routes.values_mut()) {
+            route.refusals_skip_fallbacks = true;
+        }
+    }
+}
+
 #[fleet_proto::service]
 impl ModelEntryService for Entry {
     async fn set_routes(
         &self,
         request: Request<SetRoutesRequest>,
     ) -> Result<Response<SetRoutesResponse>, Status> {
-        let request = request.into_inner();
+        let mut request = request.into_inner();
         self.backend.check_leader(request.addressee).await?;
+        spread_setting(&mut request);
         if self.routes.borrow().is_none() {
             self.failures.restore(&request);
         }
@@ -95,5 +107,35 @@ impl ModelEntryService for Entry {
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::{host::FleetRoutes, v1::ModelRoute};
+
+    use super::*;
+
+    #[test]
+    fn the_flag_reaches_all_routes_only_if_no_route_has_the_key() {
+        for (flag, sent, expected) in [
+            (false, [false, false], [false, false]),
+            (true, [false, false], [true, true]),
+            (true, [true, false], [true, false]),
+        ] {
+            let fleet = |refusals_skip_fallbacks: bool| {
+                let route = ModelRoute { refusals_skip_fallbacks, ..ModelRoute::default() };
+                FleetRoutes { routes: [("main".into(), route)].into(), ..FleetRoutes::default() }
+            };
+            let mut request = SetRoutesRequest {
+                fleets: [("f".into(), fleet(sent[0])), ("g".into(), fleet(sent[1]))].into(),
+                refusals_skip_fallbacks: flag,
+                ..SetRoutesRequest::default()
+            };
+            spread_setting(&mut request);
+            let keys =
+                ["f", "g"].map(|it| request.fleets[it].routes["main"].refusals_skip_fallbacks);
+            assert_eq!(keys, expected, "{flag} {sent:?}");
+        }
     }
 }

@@ -200,7 +200,7 @@ pub struct FindAgentResponse {
     /// Says whether the agent's fleet repeats chats after a lost reply; absent if it does not choose.
     #[prost(bool, optional, tag = "92")]
     pub repeats_chats: ::core::option::Option<bool>,
-    /// The cluster's setting of that name.
+    /// True if an absent `repeats_chats` means false. Only a voter of release 0.7.0 sets it.
     #[prost(bool, tag = "93")]
     pub chats_run_once: bool,
     /// Days for which the retention keeps a backup; 0 while backups are off.
@@ -5716,7 +5716,10 @@ pub struct SetRoutesRequest {
     /// The day for which the tokens are counted, in days since 1970.
     #[prost(uint32, tag = "3")]
     pub day: u32,
-    /// The cluster's setting of that name.
+    /// Makes a host of release 0.7.0 treat all routes as if they had the key of this name. So it is
+    /// true if any route has the key, because a provider's filter must not be bypassed.
+    ///
+    /// A leader of release 0.7.0 sends no such keys, and means all routes.
     #[prost(bool, tag = "1200")]
     pub refusals_skip_fallbacks: bool,
     /// Name and perhaps port of the owners' page; empty if the cluster serves no page at a domain.

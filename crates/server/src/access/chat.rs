@@ -66,8 +66,8 @@ impl Agents {
         let (answering, place) = self.answering(&id, false).await?;
         let choices = Choices {
             request,
-            fleet: place.repeats_chats,
-            chats_run_once: place.chats_run_once,
+            fleet: place.repeats_chats.or(place.chats_run_once.then_some(false)),
+            chats_run_once: false,
             is_http: attempt.is_http,
         };
         if !choices.allow_repeats() {

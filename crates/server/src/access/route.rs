@@ -67,8 +67,8 @@ fn place(state: &State, id: &AgentId) -> Option<Place> {
         node_display_name,
         api_address,
         is_stopped,
-        repeats_chats: state.fleets().get(&id.fleet).and_then(|it| it.models.repeats_chats),
-        chats_run_once: state.compatibility().chats_run_once,
+        repeats_chats: state.fleets().get(&id.fleet).and_then(|it| state.repeats_chats(it)),
+        chats_run_once: false,
         backup_days: state.backups().map_or(0, fleet_control::backup::retention::days_kept),
         is_suspended: state.suspension(&id.fleet).is_some(),
     })

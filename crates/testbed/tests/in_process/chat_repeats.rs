@@ -1,4 +1,4 @@
-//! The request, the fleet and the cluster decide about repeats, in the same way for each client.
+//! The request and the fleet decide about repeats, in the same way for each client.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -11,7 +11,6 @@ use fleet_proto::{
         ChatRepeats::{self, AfterLoss, Never, Unspecified},
         Fleet, GrantRole, MessageAttempt, Role, SendMessageRequest, SendMessageResponse,
         access_service_client::AccessServiceClient,
-        cluster_service_client::ClusterServiceClient,
     },
 };
 use fleet_testbed::{Outcome, Testbed, agent_name, http::Client, run, task_request};

@@ -74,8 +74,12 @@ pub(in crate::leader) fn routes_with_keys(
         .iter()
         .filter_map(|(name, route)| Some((name.to_string(), value(route.secret.as_ref()?)?)));
     let secrets = routes.values().flat_map(|it| it.options.secrets());
+    let mut sent = models::routes(&fleet.models);
+    for (name, _) in routes.iter().filter(|(_, route)| state.refusals_skip_fallbacks(route)) {
+        sent.entry(name.to_string()).and_modify(|route| route.refusals_skip_fallbacks = true);
+    }
     FleetRoutes {
-        routes: models::routes(&fleet.models),
+        routes: sent,
         keys: keys.collect(),
         secrets: secrets.filter_map(|name| Some((name.to_string(), value(name)?))).collect(),
         prices: prices(&fleet.models.prices),

@@ -100,7 +100,8 @@ impl Hosts for HostView<'_> {
         let condition = self.observed.condition(self.state, agent, self.leases, self.meters);
         let has_runner = self.runtimes.get(&agent.spec.runtime).is_some_and(|it| it.turn.is_some());
         let has_failures = said.failing.is_some() || said.are_failures_new.is_some();
-        let is_ignored = has_failures && self.state.compatibility().trials_ignore_chats;
+        let fleet = self.state.fleets().get(&agent.id.fleet);
+        let is_ignored = has_failures && fleet.is_some_and(|it| self.state.trials_ignore_chats(it));
         let are_failures_new = if is_ignored { Some(false) } else { said.are_failures_new };
         match (Report::of(&condition, &said.message, has_runner, are_failures_new), said.update()) {
             (parked @ Report::Parked(_), _) => parked,

@@ -132,11 +132,14 @@ impl Exchange<'_> {
             let fleet = state.fleets().get(name).filter(|it| !it.models.routes.is_empty())?;
             Some((name.to_string(), self.fleet_routes(state, fleet, &agents, day)))
         });
+        let fleets: BTreeMap<String, FleetRoutes> = fleets.collect();
+        let mut routes = fleets.values().flat_map(|fleet| fleet.routes.values());
+        let refusals_skip_fallbacks: bool = routes.any(|route| route.refusals_skip_fallbacks);
         SetRoutesRequest {
             addressee: Some(self.addressee),
-            fleets: fleets.collect(),
+            fleets,
             day: day.0,
-            refusals_skip_fallbacks: state.compatibility().refusals_skip_fallbacks,
+            refusals_skip_fallbacks,
             page_host: crate::auth::sealing::page_host(&self.leader.secrets.sealing, state)
                 .unwrap_or_default(),
         }
