@@ -123,8 +123,6 @@ pub struct Options {
     pub is_http: bool,
     /// True if the caller passes text on before the reply is complete.
     pub shows_deltas: bool,
-    /// Replaces the decision of a node of an earlier release, which tells none.
-    pub repeats_on_older_nodes: bool,
     /// Longest wait until a node confirms a delivery.
     pub delivery_timeout: Option<Duration>,
     /// Longest wait for the first part, in case the agent refuses the message.
@@ -204,10 +202,8 @@ impl Chat {
             .await
             .map_err(|_| Status::unavailable("no node has confirmed the delivery"))??;
         let decision = response.metadata().get(REPEATS_HEADER);
-        self.repeats.are_allowed = decision
-            .map(|word| word == ChatRepeats::AfterLoss.word())
-            .or(self.message.request.repeats().allows())
-            .unwrap_or(self.options.repeats_on_older_nodes);
+        self.repeats.are_allowed =
+            decision.is_some_and(|word| word == ChatRepeats::AfterLoss.word());
         self.answers = response.into_inner();
         Ok(())
     }

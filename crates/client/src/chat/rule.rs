@@ -29,16 +29,14 @@ pub struct Choices {
     pub request: Option<bool>,
     /// Says whether the fleet allows repeats.
     pub fleet: Option<bool>,
-    /// The cluster's setting of that name.
-    pub chats_run_once: bool,
-    /// True for a chat of the HTTP listener, for which release 0.4.0 has promised repeats.
+    /// True for a chat of the HTTP listener, which is repeated by default.
     pub is_http: bool,
 }
 
 impl Choices {
     /// Returns whether the turn may run a second time.
     pub fn allow_repeats(self) -> bool {
-        self.request.or(self.fleet).unwrap_or(self.is_http && !self.chats_run_once)
+        self.request.or(self.fleet).unwrap_or(self.is_http)
     }
 }
 

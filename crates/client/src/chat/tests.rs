@@ -1,4 +1,4 @@
-//! Chats through a node of an earlier release whose connections break.
+//! Chats through a node that allows repeats, and whose connections break.
 
 use futures::FutureExt;
 
@@ -12,7 +12,11 @@ impl Transport for Breaking {
     async fn deliver(&self, message: &Message) -> Result<Response<Answers>, Status> {
         let broken = || Status::unavailable("broken");
         let first = message.attempt(|_| async { self.0.clone().ok_or_else(broken) }).await?;
-        Ok(Response::new(stream::iter([Ok(first), Err(broken())]).boxed()))
+        let mut response = Response::new(stream::iter([Ok(first), Err(broken())]).boxed());
+        response
+            .metadata_mut()
+            .insert(REPEATS_HEADER, ChatRepeats::AfterLoss.word().parse().unwrap());
+        Ok(response)
     }
 }
 
@@ -28,7 +32,7 @@ async fn only_text_that_the_caller_has_got_forbids_a_repeat() {
         (false, delta("ye"), true),
         (false, SendMessageResponse { data: vec![1], ..Default::default() }, false),
     ] {
-        let options = Options { shows_deltas, repeats_on_older_nodes: true, ..Options::default() };
+        let options = Options { shows_deltas, ..Options::default() };
         let mut chat = Chat::new(Breaking(Some(first)), SendMessageRequest::default(), options);
         chat.send().await.unwrap();
         let first = chat.next_part().await.unwrap();

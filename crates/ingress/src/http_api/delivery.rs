@@ -46,8 +46,8 @@ pub(super) async fn prepare(
     let options = Options {
         is_http: true,
         shows_deltas: prompt.shows_deltas(),
+        delivery_timeout: None,
         first_part_timeout: Some(FIRST_PART_WAIT),
-        ..Options::default()
     };
     Ok(Chat::new(client.without_patience(), request, options))
 }

@@ -67,7 +67,6 @@ impl Agents {
         let choices = Choices {
             request,
             fleet: place.repeats_chats.or(place.chats_run_once.then_some(false)),
-            chats_run_once: false,
             is_http: attempt.is_http,
         };
         if !choices.allow_repeats() {

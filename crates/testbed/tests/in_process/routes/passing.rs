@@ -250,11 +250,11 @@ fn a_route_chooses_whether_a_refused_prompt_goes_to_a_fallback() {
             ..Default::default()
         };
         let strict = ModelRoute { refusals_skip_fallbacks: true, ..route.clone() };
-let agent = agent_with(bed, &[("main", route.clone()), ("strict", strict)]).await;
-assert_eq!(ask(&agent).await.status, 200);
-let chat = json!({"model": "large", "stream": true, "messages": []});
-assert_eq!(agent.post("/models/strict/chat/completions", &chat).await.status, 400);
-let models =
+        let agent = agent_with(bed, &[("main", route.clone()), ("strict", strict)]).await;
+        assert_eq!(ask(&agent).await.status, 200);
+        let chat = json!({"model": "large", "stream": true, "messages": []});
+        assert_eq!(agent.post("/models/strict/chat/completions", &chat).await.status, 400);
+        let models =
             [("main".into(), ModelRoute { refusals_skip_fallbacks: true, ..route })].into();
         let fleet =
             fleet_proto::v1::Fleet { name: "fleets/f".into(), models, ..Default::default() };
