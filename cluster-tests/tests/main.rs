@@ -105,6 +105,7 @@ mod tcp_routes;
 mod tuning;
 mod turn_events;
 mod upgrade;
+mod upgrade_check;
 mod versions;
 mod voters;
 mod waits;

@@ -31,7 +31,6 @@ pub(crate) use script_tests;
 script_tests! {
     the_gate_passes_only_if_each_test_passes_in_time: "python3 -B cluster-tests/gate/test_gate.py",
     a_run_reports_the_truth: "python3 -B cluster-tests/tools/test_runs.py",
-    an_upgrade_keeps_the_programs_of_each_release: "cluster-tests/machines/test-way-back",
     skills_come_from_git_and_clawhub: "python3 -B cluster-tests/clients/skills.py",
     slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
     slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",

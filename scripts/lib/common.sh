@@ -67,9 +67,6 @@ source_version() { sed -n '/^\[workspace.package\]/,/^\[/ s/^version = "\(.*\)"/
 
 programs=(fleet-cluster fleet-guard fleet-init fleet-launch fleet-runner fleet-knowledge)
 
-# Returns whether a folder should have a program: has_program FOLDER PROGRAM. Earlier releases lack the last two.
-has_program() { [[ $2 != fleet-runner && $2 != fleet-knowledge ]] || [ -e "$1/$2" ]; }
-
 # Runs cargo on the build that the quickstart and plain scripts/test share: quick_cargo COMMAND OPTION...
 #
 # Cargo chooses the features of each crate by the named packages. Both scripts name the same packages,

@@ -3,7 +3,7 @@
 #
 # An upgrade has three steps:
 #
-# 1. The new program checks the settings. After a failure, nothing has changed.
+# 1. The new program checks the settings, and the old one the cluster. After a failure, nothing has changed.
 # 2. Each file that differs is written beside its place, synced and renamed.
 # 3. The guards change their program, the daemon restarts, and the upgrade waits for the agents.
 #
@@ -28,6 +28,8 @@ previous=/usr/lib/fleet-cluster-previous
 # The folder of the programs that this run installs; empty if the run only adds a runtime.
 new_programs=''
 ready_seconds=${FLEET_READY_SECONDS:-600}
+# The release from which a running cluster can be upgraded, as OLDEST_PEER_RELEASE in crates/core/src/rules.rs.
+oldest_peer=0.7.0
 
 # A daemon that was given other settings with `systemctl edit` is checked with those settings.
 if [ -d /run/systemd/system ]; then
@@ -58,9 +60,77 @@ setting() {
 
 is_node() { [ -f "$(setting data_dir /var/lib/fleet-cluster)/node.json" ]; }
 
+is_voter() { [ -d "$(setting data_dir /var/lib/fleet-cluster)/raft" ]; }
+daemon_runs() { has_systemd && systemctl --quiet is-active fleet-cluster.service; }
+
+# Succeeds if one release is older than another. A version may end with its commit, like 0.7.0+2d8ede4.
+is_older() { ! printf '%s\n' "${2%%+*}" "${1%%+*}" | sort --check=quiet --version-sort; }
+
+# Ends an upgrade before its first change: refuse_upgrade FAULT WAY_OUT.
+refuse_upgrade() { die "$1. No program was replaced, and agents go on. $2, and run the same command again"; }
+
+refuse_release() {
+  refuse_upgrade "$1 runs $2" "Upgrade all nodes to $oldest_peer first, or stop all daemons to upgrade them together"
+}
+
+# Ends the script unless the cluster can work with a node of this release: check_cluster OLD_PROGRAM.
+check_cluster() {
+  local nodes name version status
+  # The columns NAME and VERSION are the second one and the last but one.
+  if ! nodes=$("$1" node list -o wide | awk 'NR > 1 && $(NF - 1) ~ /^[0-9]+\.[0-9]/ { print $2, $(NF - 1) }'); then
+    daemon_runs || return 0
+    refuse_upgrade "the cluster does not tell its versions" \
+      "Remove the cause above, or stop all daemons to upgrade them together"
+  fi
+  if ! daemon_runs; then
+    # The other daemons were stopped, too, and the first ones are back with the new release.
+    while read -r name version; do ! is_older "$oldest_peer" "$version" || return 0; done <<<"$nodes"
+  fi
+  while read -r name version; do
+    ! is_older "$version" "$oldest_peer" || refuse_release "node $name" "$version"
+  done <<<"$nodes"
+  # The exit code 6 only says that the cluster has problems.
+  status=$("$1" status -o json) || [ $? = 6 ] ||
+    refuse_upgrade "the cluster does not tell its settings" "Remove the cause above"
+  ! grep -q '"swapBesideLimit": true' <<<"$status" ||
+    refuse_upgrade "the setting swap-beside-limit is on, and without it running agents may be killed" \
+      "Raise limits.memory of agents that need swap, run fleet-cluster compatibility set --swap-beside-limit false"
+  ! grep -q '"FLEETS_NOT_SEPARATED"' <<<"$status" ||
+    refuse_upgrade "fleets are not separated, and the new release always separates them" \
+      "State open_ports for agents that serve other fleets, run fleet-cluster access separate-fleets"
+}
+
+# Prints the agents whose gateway or runner began before a time in seconds since 1970: list_outdated_agents TIME.
+list_outdated_agents() {
+  local agent pid age_s
+  while read -r agent pid; do
+    grep -qsaE 'fleet-runner|nanobot|openclaw' "/proc/$pid/cmdline" || continue
+    age_s=$(ps -o etimes= -p "$pid") || continue
+    [ $((EPOCHSECONDS - age_s)) -ge "$1" ] || echo "${agent/.//}"
+  done < <(list_agent_processes) | sort -u
+}
+
+# Ends the script unless this node and its cluster can be upgraded while they run: check_upgrade OLD_PROGRAM.
+#
+# A worker has no keys with which it could ask the cluster. Its new daemon takes no lease from an older cluster.
+check_upgrade() {
+  local version installed outdated
+  version=$("$1" --version | cut -d ' ' -f 2)
+  ! is_older "$oldest_peer" "$version" || return 0
+  installed=$(stat -L -c %Y "$1")
+  if is_older "$version" "$oldest_peer"; then
+    ! daemon_runs || refuse_release "$(uname -n)" "$version"
+    installed=$EPOCHSECONDS
+  fi
+  ! is_voter || check_cluster "$1"
+  outdated=$(list_outdated_agents "$installed" | paste -s -d ' ')
+  [ -z "$outdated" ] || refuse_upgrade "these agents began before $oldest_peer was installed: $outdated" \
+    "Restart them under $oldest_peer with fleet-cluster fleet restart FLEET, or stop them"
+}
+
 # Ends the script unless this machine can run a program with its settings: check_machine PROGRAM.
 check_machine() {
-  local program=$1 said
+  local program=$1 said old=$in_use/fleet-cluster
   [[ $ready_seconds =~ ^[1-9][0-9]*$ ]] ||
     die "FLEET_READY_SECONDS is '$ready_seconds': write a number of seconds, like 600"
   exec 9>/run/fleet-cluster.install
@@ -74,6 +144,9 @@ check_machine() {
     die "the new version refuses the settings of $(uname -n). No program was replaced, and agents go on. \
 Correct the settings, and run the same command again"
   }
+  # The package may be about to replace an installation of scripts/install.
+  [ -e "$old" ] || old=/usr/local/bin/fleet-cluster
+  if [ -e "$old" ] && ! cmp -s "$old" "$program" && is_node; then check_upgrade "$old"; fi
 }
 
 # Writes a file beside its place and syncs it, unless the place has that content: stage SOURCE PLACE MODE.
@@ -126,9 +199,7 @@ put_link() {
 # Replaces the programs by those of a folder. All are on the disk before the first one is replaced.
 put_programs() {
   local program
-  for program in "${programs[@]}"; do
-    ! has_program "$1" "$program" || stage "$1/$program" "$in_use/$program" 755
-  done
+  for program in "${programs[@]}"; do stage "$1/$program" "$in_use/$program" 755; done
   for program in "${programs[@]}"; do publish "$in_use/$program"; done
 }
 
@@ -146,16 +217,13 @@ forget_previous() { rm -rf "$previous/format" "$previous"; }
 # After an interruption the daemon is down, or runs a deleted or the new program. The folder then stays as it is.
 keep_previous() {
   local daemon program format
-  has_systemd && systemctl --quiet is-active fleet-cluster.service || return 0
+  daemon_runs || return 0
   daemon=$(readlink "/proc/$(main_pid fleet-cluster.service)/exe") || return 0
   [ -e "$daemon" ] && ! cmp -s "$daemon" "$new_programs/fleet-cluster" || return 0
   if [ ! -e "$previous/format" ] || ! cmp -s "$daemon" "$previous/fleet-cluster"; then
     forget_previous
-    # Release 0.2.0 lacks the command, and would not find agents in their new control group.
-    "$daemon" node wait-ready --help >/dev/null 2>&1 || return 0
     mkdir "$previous"
     for program in "${programs[@]}"; do
-      has_program "${daemon%/*}" "$program" || continue
       ln -L "${daemon%/*}/$program" "$previous/" 2>/dev/null || put "${daemon%/*}/$program" "$previous/$program" 755
     done
     sync "$previous" "${previous%/*}"
@@ -355,8 +423,6 @@ restart_daemon() {
   fi
   rm -f "$restart_marker" "$previous/stopped"
   daemon_pid=$(main_pid fleet-cluster.service)
-  # A version of OpenClaw can be added to release 0.2.0, which lacks the command.
-  "$in_use/fleet-cluster" node wait-ready --help >/dev/null 2>&1 || return 0
   if ! "$in_use/fleet-cluster" node wait-ready --config "$config" --timeout "$ready_seconds"; then
     [ -d "/proc/$daemon_pid" ] || die_returning "the daemon ended after its start"
     report_ended_agents

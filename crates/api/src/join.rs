@@ -201,17 +201,17 @@ impl JoinService for Api {
         let request = request.into_inner();
         let admit = parse(&request)?;
         // Check the secret before anything is proposed, so that guesses never reach the log.
-        let (known, rules) = self
+        let known: bool = self
             .read(|state| {
                 let token = state.tokens().get(&admit.token);
                 let secret = token.map(|token| token.secret_sha256);
-                (secret.is_some_and(|it| it.ct_eq(&admit.secret_sha256).into()), state.rules())
+                secret.is_some_and(|it| it.ct_eq(&admit.secret_sha256).into())
             })
             .await?;
         if !known {
             return Err(from_rejection(&Rejection::TokenUnknown));
         }
-        if request.rules < rules {
+        if request.rules < self.raft.rules() {
             let message = "this build of fleet-cluster is older than the cluster's voters: install \
                            their version here first";
             return Err(status(Code::FailedPrecondition, "BUILD_TOO_OLD", message, &[]));

@@ -4,9 +4,12 @@ use std::{cmp::Ordering, sync::Arc};
 
 use fleet_client::Identity;
 use fleet_core::{
-    NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RULES_OF_VERSIONS, RegisterNode, Role,
-    SetNodeAddress, check_register, commands::RecordNews, model::NodeNews, older_versions,
-    rules::RULES_OF_GRANTS, rules::RULES_OF_IDLING,
+    NodeAddress, NodeReport, NodeStatus, Operation, Outcome, RegisterNode, Role, SetNodeAddress,
+    check_register,
+    commands::RecordNews,
+    model::NodeNews,
+    older_versions,
+    rules::{OLDEST_PEER, OLDEST_PEER_RELEASE},
 };
 use fleet_proto::{
     convert::api::{parse_installed, parse_labels},
@@ -93,9 +96,24 @@ fn is_lasting(status: &Status, is_up: bool) -> bool {
     }
 }
 
-/// Returns the report of a node. The report has only the parts that voters with these `rules` can
-/// read.
-fn report(request: RegisterRequest, rules: u32) -> Result<NodeReport, Status> {
+/// Refuses a node whose release is older than the oldest peer.
+///
+/// The state machine cannot make this check, because it also replays the registrations of such
+/// nodes.
+fn check_release(request: &RegisterRequest) -> Result<(), Status> {
+    if request.rules >= OLDEST_PEER {
+        return Ok(());
+    }
+    let message = format!(
+        "this node runs version {:.40}, and the cluster needs {OLDEST_PEER_RELEASE} or later: stop \
+         the node's daemon, and install the version of the voters",
+        request.version
+    );
+    Err(status(Code::FailedPrecondition, "BUILD_TOO_OLD", message, &[]))
+}
+
+/// Returns the report of a node.
+fn report(request: RegisterRequest) -> Result<NodeReport, Status> {
     let range = request.port_range.unwrap_or_default();
     let narrow = |port: u32| u16::try_from(port).unwrap_or(0);
     let invalid = |e| invalid_field("PORT_RANGE_INVALID", "port_range", "", e);
@@ -112,11 +130,10 @@ fn report(request: RegisterRequest, rules: u32) -> Result<NodeReport, Status> {
     }
     let fleet_proto::v1::Resources { memory_bytes, cpu_millis, .. } =
         request.capacity.unwrap_or_default();
-    let installed = if rules >= RULES_OF_VERSIONS { request.installed } else { Vec::new() };
     Ok(NodeReport {
-        older_versions: older_versions(&parse_installed(installed)?),
+        older_versions: older_versions(&parse_installed(request.installed)?),
         capacity: Resources { memory_bytes, cpu_millis, resting_memory_bytes: 0 },
-        swap_bytes: if rules >= RULES_OF_IDLING { request.swap_bytes } else { 0 },
+        swap_bytes: request.swap_bytes,
         disk_bytes: request.disk_bytes,
         port_range: PortRange::new(narrow(range.first), narrow(range.last)).map_err(invalid)?,
         runtimes: runtimes.collect::<Result<_, Status>>()?,
@@ -177,8 +194,7 @@ impl Service {
             let known = state.nodes().get(&node);
             known.is_some_and(|it| it.storage == request.storage_id && it.address != address)
         });
-        let set = Operation::SetNodeAddress(SetNodeAddress { node, address: address.clone() });
-        if !has_moved || !proposer.allows(&set) {
+        if !has_moved {
             return Ok(());
         }
         for address in [&address.api, &address.peer, &address.lease] {
@@ -186,7 +202,7 @@ impl Service {
                 .map_err(|e| invalid_field("ADDRESS_INVALID", "addresses", address, e))?;
         }
         tracing::info!(node.id = node.0, address = address.peer, "the node has moved");
-        proposer.submit(set).await.map(drop)
+        proposer.submit(Operation::SetNodeAddress(SetNodeAddress { node, address })).await.map(drop)
     }
 
     /// Refuses a machine while another machine may hold the lease of the same node.
@@ -243,8 +259,7 @@ impl Service {
     ) -> Result<Epoch, Status> {
         let storage = request.storage_id.clone();
         let held = (request.held_epoch > 0).then_some(Epoch(request.held_epoch));
-        let rules = self.voter.as_ref().map_or(0, |voter| voter.raft.rules());
-        let report = report(request, rules)?;
+        let report = report(request)?;
         let op = RegisterNode { node, storage, held, report };
         let _registering = self.leases.registering(node);
         // Check before the proposal is written to the log. A removed machine, or a copy of one,
@@ -281,6 +296,7 @@ impl RegistrationService for Service {
         raft.linearize().await.map_err(|_| self.not_leader())?;
         self.leases.machines.note_call(node, address);
         let registered = async {
+            check_release(&request)?;
             self.check_not_revoked(raft, node)?;
             // A node that keeps its epoch may have agents running, so these checks must not stop
             // it.
@@ -331,10 +347,7 @@ impl RegistrationService for Service {
             clock::set_agreed(Some(agreement.time));
         }
         let record = Operation::RecordNews(RecordNews { node, news });
-        // Voters of an earlier release cannot read the event, and a late event would mislead.
-        if proposer.allows(&record) {
-            proposer.commit(Some(key), SMALL, Box::new(move |_| Ok(record))).await?;
-        }
+        proposer.commit(Some(key), SMALL, Box::new(move |_| Ok(record))).await?;
         Ok(Response::new(TellNewsResponse {}))
     }
 
@@ -358,10 +371,6 @@ impl RegistrationService for Service {
         let RenewCertificateRequest { certificate_request_pem, life_s, .. } = request.into_inner();
         let VoterContext { raft, authority, .. } =
             self.voter.as_ref().ok_or_else(|| self.not_leader())?;
-        // A node that goes back to an older version could not renew a certificate that expires.
-        if let Some(old) = raft.read(|state| state.node_before_rules(RULES_OF_GRANTS)) {
-            return Err(Status::failed_precondition(format!("node {old} runs an older version")));
-        }
         // This clock may be far behind after a boot, and the certificate would be born expired.
         let latest = raft.read(|state| state.events().values().next_back().map(|event| event.at));
         let now = latest.map_or(clock::cluster_now(), |at| at.max(clock::cluster_now()));

@@ -35,11 +35,9 @@ impl Clocks {
         self.told.lock().expect("no holder panics")
     }
 
-    /// Notes the time in an answer. A follower of a release before 0.7.0 tells 0.
+    /// Notes the time in an answer.
     pub(crate) fn note(&self, follower: u64, time_ms: u64, boot_ms: u64) {
-        if time_ms > 0 {
-            self.told().insert(NodeId(follower), (Timestamp(time_ms), boot_ms));
-        }
+        self.told().insert(NodeId(follower), (Timestamp(time_ms), boot_ms));
     }
 
     /// Returns the present times of the `voters` that have answered lately.

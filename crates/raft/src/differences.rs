@@ -34,7 +34,7 @@ impl Digests {
         Self { own, told: Mutex::default() }
     }
 
-    /// Notes the latest digest of a node. A node has none after a snapshot, or before 0.7.0.
+    /// Notes the latest digest of a node. A node has none after a snapshot.
     pub(crate) fn note(&self, node: NodeId, latest: Option<StateDigest>) {
         let mut told = self.told.lock();
         let known: &mut Vec<StateDigest> = told.entry(node).or_default();

@@ -41,7 +41,7 @@ impl Directory {
         Some(newer.map_or(recorded, |said| said.address.clone()))
     }
 
-    /// Notes the address that a node says. Nodes of older versions say nothing.
+    /// Notes the address that a node says. A node that only asks for its removal says none.
     pub(crate) fn note(&self, node: NodeId, address: String) {
         if let Some(recorded) = self.recorded(node).filter(|_| !address.is_empty()) {
             self.said.lock().insert(node, Said { recorded, address });

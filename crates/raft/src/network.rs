@@ -4,10 +4,11 @@ use std::{
     collections::BTreeMap,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Once},
     time::Duration,
 };
 
+use fleet_core::rules::{OLDEST_PEER, OLDEST_PEER_RELEASE};
 use fleet_proto::{
     error::reason,
     raft::{
@@ -34,6 +35,7 @@ use tonic::{Request, Status, transport::Channel};
 use crate::{
     acknowledged::Acknowledged,
     answers::{PATIENCE, in_time},
+    applied::SharedState,
     clocks::Clocks,
     codec::{get_log_id, get_vote, put_entry, put_log_id, put_meta, put_vote},
     differences::Digests,
@@ -81,6 +83,7 @@ pub(crate) struct Network {
     /// Becomes true when another voter says that the cluster goes on without this node.
     pub(crate) removed: watch::Sender<bool>,
     pub(crate) spares: Spares,
+    pub(crate) applied: Arc<SharedState>,
 }
 
 /// A connection to another node.
@@ -99,6 +102,7 @@ pub(crate) struct Peer {
     aside: Handle,
     removed: watch::Sender<bool>,
     spares: Spares,
+    applied: Arc<SharedState>,
     client: Result<RaftServiceClient<Channel>, Status>,
     /// True if openraft sends only single heartbeats to this peer.
     is_for_heartbeats: bool,
@@ -135,6 +139,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             aside,
             removed,
             spares: self.spares.clone(),
+            applied: self.applied.clone(),
             client,
             is_for_heartbeats: false,
             heartbeats: None,
@@ -210,6 +215,27 @@ impl Peer {
         Ok(result)
     }
 
+    /// Refuses the vote of a voter that may be older than the oldest peer, because the first entry
+    /// of this node would stop that voter.
+    ///
+    /// The oldest peer states no version either, so the stored reports decide for such a voter.
+    fn check_release(
+        &self,
+        answer: &wire::RequestVoteResponse,
+    ) -> Result<(), RPCError<TypeConfig>> {
+        static LOGGED: Once = Once::new();
+        if answer.rules.max(self.applied.rules()) >= OLDEST_PEER {
+            return Ok(());
+        }
+        let refusal = Status::failed_precondition(format!(
+            "this node does not stand for election, because a voter runs a release before \
+             {OLDEST_PEER_RELEASE}: upgrade all nodes to {OLDEST_PEER_RELEASE} first, or stop all \
+             daemons and upgrade them together"
+        ));
+        LOGGED.call_once(|| tracing::warn!(peer = self.target, "{}", refusal.message()));
+        Err(unreachable(&refusal))
+    }
+
     async fn request_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
@@ -220,7 +246,6 @@ impl Peer {
             vote: Some(put_vote(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(put_log_id),
             pre_vote,
-            leadership_transfer: rpc.leadership_transfer_from.is_some(),
             target: self.target,
             address: self.own.clone(),
             handed_over_by: rpc.leadership_transfer_from.as_ref().map(put_vote),
@@ -236,12 +261,12 @@ impl Peer {
             .expect("no holder panics")
             .insert(self.target, (self.address.clone(), client));
         let answer = answer.into_inner();
+        self.check_release(&answer)?;
         let vote = get_vote(answer.vote).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let last = answer.last_log_id.map(get_log_id);
         if answer.granted && !pre_vote {
             let ago = Duration::from_millis(answer.acknowledged_ms_ago);
             self.acknowledged.voted(rpc.vote.leader_id.term, ago);
-            // A voter of release 0.2.0 names only the first time.
             let answered = Duration::from_millis(answer.answered_ms_ago).max(ago);
             self.answered.voted(rpc.vote.leader_id.term, answered);
             self.silences.voted(
@@ -497,6 +522,7 @@ mod tests {
             aside,
             removed,
             spares: Spares::default(),
+            applied: Arc::new(SharedState::new(crate::applied::Applied::default())),
         }
     }
 

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_core::{Command, Outcome, Rejection, State};
+use fleet_core::{Command, Outcome, Rejection, State, rules::OLDEST_PEER};
 use fleet_mutants::{Mutant, planted};
 use fleet_proto::convert::storage::encode_batch;
 use fleet_runtime::clock;
@@ -123,6 +123,7 @@ impl Node {
             aside,
             removed: removed.clone(),
             spares: Arc::default(),
+            applied: applied.clone(),
         };
         let config = Arc::new(config(options.timing, options.log)?);
         let (id, thread) = (options.id, Thread::start(threads)?);
@@ -203,9 +204,12 @@ impl Node {
     /// Returns the version of the apply rules for the next entry: the newest one that all voters
     /// know.
     ///
+    /// After a cold upgrade, the stored reports of voters can be older than [`OLDEST_PEER`]. Such a
+    /// report does not count, because no such voter has elected this leader (`network.rs`).
+    ///
     /// Takes no lock, so it may be called inside [`Node::read`].
     pub fn rules(&self) -> u32 {
-        self.inner.applied.rules()
+        self.inner.applied.rules().max(OLDEST_PEER)
     }
 
     /// Commits commands as one log entry and returns the result of each.

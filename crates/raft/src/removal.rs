@@ -56,7 +56,6 @@ pub(crate) async fn ask(
         vote: Some(Vote { term: 0, node_id: own.0, committed: false }),
         last_log_id: None,
         pre_vote: true,
-        leadership_transfer: false,
         target: other.0,
         address: String::new(),
         handed_over_by: None,

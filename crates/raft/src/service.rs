@@ -121,13 +121,6 @@ fn put_appended(
     }
 }
 
-/// Returns the leader that has asked a candidate for `term` to take over, if any has.
-fn predecessor(message: &wire::RequestVoteRequest, term: u64, followed: Vote) -> Option<Vote> {
-    // A candidate of a release before 0.7.0 names no leader, but stands for the next term.
-    let guessed = message.leadership_transfer && followed.leader_id.term + 1 == term;
-    get_vote(message.handed_over_by).ok().or(guessed.then_some(followed))
-}
-
 type Answers = Pin<Box<dyn Stream<Item = Result<wire::AppendEntriesResponse, Status>> + Send>>;
 
 #[fleet_proto::service]
@@ -183,8 +176,7 @@ impl RaftService for Service {
         let vote = get_vote(message.vote).map_err(invalid)?;
         self.check(caller, message.target, &vote)?;
         let mut rpc = VoteRequest::new(vote, message.last_log_id.map(get_log_id));
-        let followed: Vote = pacing::vote(&self.inner.raft);
-        rpc.leadership_transfer_from = predecessor(&message, vote.leader_id.term, followed);
+        rpc.leadership_transfer_from = get_vote(message.handed_over_by).ok();
         self.inner.directory.note(NodeId(caller), message.address);
         let answer = self.answer_vote(rpc, message.pre_vote).await;
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
@@ -197,6 +189,7 @@ impl RaftService for Service {
             silence_ended_ms_ago: u64::try_from(end.elapsed().as_millis()).unwrap_or(0),
             vote: Some(put_vote(&answer.vote)),
             granted: answer.vote_granted,
+            rules: fleet_core::RULES,
             last_log_id: answer.last_log_id.as_ref().map(put_log_id),
             answered_ms_ago: u64::try_from(answered.as_millis()).unwrap_or(0),
             acknowledged_ms_ago: u64::try_from(ago.as_millis()).unwrap_or(0),
@@ -249,24 +242,5 @@ impl RaftService for Service {
         let accepted = handled.map_err(|e| Status::unavailable(e.to_string()))?;
         accepted.map_err(|e| Status::failed_precondition(e.to_string()))?;
         Ok(Response::new(wire::TransferLeaderResponse {}))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::type_config::LeaderId;
-
-    #[test]
-    fn a_late_handover_does_not_speak_for_another_leader_of_its_term() {
-        let [earlier, followed] = [1, 2]
-            .map(|node_id| Vote { leader_id: LeaderId { term: 4, node_id }, committed: true });
-        let mut message = wire::RequestVoteRequest::default();
-        assert_eq!(predecessor(&message, 5, followed), None);
-        message.leadership_transfer = true;
-        assert_eq!(predecessor(&message, 5, followed), Some(followed), "as 0.6.0 asks");
-        assert_eq!(predecessor(&message, 6, followed), None);
-        message.handed_over_by = Some(put_vote(&earlier));
-        assert_eq!(predecessor(&message, 5, followed), Some(earlier));
     }
 }

@@ -34,10 +34,10 @@ impl ::prost::Name for AppendEntriesRequest {
 /// Response of RaftService.AppendEntries.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendEntriesResponse {
-    /// The follower's calendar time, in milliseconds since 1970; 0 before release 0.7.0.
+    /// The follower's calendar time, in milliseconds since 1970.
     #[prost(uint64, tag = "4")]
     pub time_ms: u64,
-    /// The follower's latest digest. Absent before release 0.7.0, and after a snapshot has arrived.
+    /// The follower's latest digest. Absent after a snapshot has arrived.
     #[prost(message, optional, tag = "5")]
     pub digest: ::core::option::Option<StateDigest>,
     /// The `agreed_time_ms` that the follower knows, for a leader that has just restarted; 0 for none.
@@ -128,16 +128,13 @@ pub struct RequestVoteRequest {
     /// True if the candidate only asks whether it could win an election.
     #[prost(bool, tag = "3")]
     pub pre_vote: bool,
-    /// True if the leader asked the candidate to take over.
-    #[prost(bool, tag = "4")]
-    pub leadership_transfer: bool,
     /// Number of the node that the request is meant for. Any other node refuses the request.
     #[prost(uint64, tag = "5")]
     pub target: u64,
     /// Address of the candidate's peer listener, which may have changed.
     #[prost(string, tag = "6")]
     pub address: ::prost::alloc::string::String,
-    /// Vote of the leader that asked the candidate to take over. Absent before release 0.7.0.
+    /// Vote of the leader that asked the candidate to take over. Absent in a usual election.
     #[prost(message, optional, tag = "7")]
     pub handed_over_by: ::core::option::Option<super::super::storage::v1::Vote>,
 }
@@ -177,6 +174,9 @@ pub struct RequestVoteResponse {
     /// Time since the end of that silence, in milliseconds; 0 while the silence lasts.
     #[prost(uint64, tag = "7")]
     pub silence_ended_ms_ago: u64,
+    /// Newest version of the apply rules that the voter knows; 0 up to release 0.7.0.
+    #[prost(uint32, tag = "8")]
+    pub rules: u32,
 }
 impl ::prost::Name for RequestVoteResponse {
     const NAME: &'static str = "RequestVoteResponse";

@@ -9,7 +9,7 @@ use fleet_types::{
 
 use crate::{
     model::{Health, Standing},
-    rules::RULES_OF_COPY_LISTS,
+    rules::{OLDEST_PEER, RULES_OF_COPY_LISTS},
 };
 
 /// Role of a node in Raft.
@@ -195,6 +195,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns whether the node has last registered with a release before the oldest peer.
+    pub fn is_too_old(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.rules < OLDEST_PEER)
+    }
+
     /// Returns the value of a label.
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
         self.report.as_ref()?.labels.get(key)
