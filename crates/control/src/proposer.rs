@@ -12,17 +12,15 @@ mod gathering;
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
     time::Duration,
 };
 
 use fleet_core::{
-    Command, Operation, Outcome, RULES_OF_TOGETHER, Rejection, Request, State,
+    Command, Operation, Outcome, Rejection, Request,
     model::AuditNote,
-    rules::{RULES_OF_BOUNDS, RULES_OF_CLAIMS, RULES_OF_GRANTS},
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
-use fleet_raft::{Node, ProposeError, RaftStatus};
+use fleet_raft::{Node, ProposeError};
 use fleet_runtime::clock;
 use fleet_types::{NodeId, Revision, limits};
 use tokio::{
@@ -33,10 +31,7 @@ use tonic::{Code, Status};
 
 use crate::places::{Place, Places};
 
-use fleet_proto::{
-    error::{from_rejection_in, status},
-    resource,
-};
+use fleet_proto::error::{from_rejection_in, status};
 
 use self::gathering::Gathering;
 
@@ -130,31 +125,9 @@ pub fn not_leader(leader: Option<NodeId>) -> Status {
 }
 
 /// Returns the status for a call that a voter with an older build could not read.
-pub fn voter_too_old(metadata: &[(&str, &str)]) -> Status {
+pub fn voter_too_old() -> Status {
     let message = "a voter runs an older version; upgrade all voters first";
-    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, metadata)
-}
-
-/// Returns the status for an operation that needs newer rules than the `voters` know.
-fn too_old(state: &State, voters: &BTreeSet<NodeId>, operation: &Operation) -> Status {
-    let lacks_batches = |id: &&NodeId| {
-        let report = state.nodes().get(id).and_then(|node| node.report.as_ref());
-        report.is_some_and(|report| report.rules < RULES_OF_TOGETHER)
-    };
-    // Released clients know another reason, or more details, for some calls.
-    match (operation, voters.iter().find(lacks_batches)) {
-        (Operation::CreateAll(_) | Operation::DeleteAgents(_), Some(voter)) => {
-            from_rejection_in(state, &Rejection::TooOld(*voter))
-        }
-        (Operation::AcceptHome(op), _) => voter_too_old(&[("agent", &resource::agent(&op.agent))]),
-        _ => voter_too_old(&[]),
-    }
-}
-
-/// Returns whether commands carry notes for the audit. They do not while a node runs an older
-/// version, so that the voters can still go back to that version.
-pub(crate) fn has_audit(state: &State) -> bool {
-    state.node_before_rules(RULES_OF_GRANTS).is_none()
+    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, &[])
 }
 
 impl Proposer {
@@ -252,7 +225,7 @@ fn batch_length(waiting: &[Job]) -> usize {
 
 /// Waits until this node knows the cluster's time, which its leader has usually told it long ago.
 pub(crate) async fn await_agreed_time(raft: &Node) {
-    /// Longest wait, because a voter may be down, and voters of 0.6.0 tell no time.
+    /// Longest wait, because a voter may be down.
     const WAIT_MAX: Duration = Duration::from_millis(500);
     let end: Instant = Instant::now() + WAIT_MAX;
     while clock::agreed().is_none() && raft.status().is_leader && Instant::now() < end {
@@ -279,7 +252,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
         await_agreed_time_once(&raft, &mut compared_term).await;
         let count: usize = batch_length(&waiting);
         let (mut replies, mut commands) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let RaftStatus { term, voters, .. } = raft.status();
+        let term: u64 = raft.status().term;
         let rules = raft.rules();
         raft.read(|state| {
             let (planner, loss_check) = (Planner::beside_moves(state), LossCheck::new(state));
@@ -287,7 +260,6 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
             let (at, end) = (clock::cluster_now(), Instant::now() + BUILDING_MAX);
             let mut jobs = waiting.drain(..count);
             let mut weight: usize = 0;
-            let is_audited = rules >= RULES_OF_GRANTS && has_audit(state);
             for job in jobs.by_ref() {
                 if job.reply.is_closed() {
                     continue;
@@ -298,24 +270,20 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                 }
                 let built = match (job.build)(&mut draft) {
                     Ok(operation) if operation.min_rules() <= rules => Ok(operation),
-                    Ok(operation) => Err(too_old(state, &voters, &operation)),
+                    Ok(_) => Err(voter_too_old()),
                     Err(rejection) => Err(from_rejection_in(state, &rejection)),
                 };
                 match built {
                     Ok(operation) => {
                         weight += operation.weight(state);
                         replies.push(job.reply);
-                        let audit = job.audit.filter(|_| is_audited);
-                        let by_admin: bool = job.by_admin && rules >= RULES_OF_BOUNDS;
-                        let request: Option<Request> = job.request;
-                        let planned_at = job.planned_at.filter(|_| rules >= RULES_OF_CLAIMS);
                         commands.push(Command {
                             at,
-                            request,
+                            request: job.request,
                             operation,
-                            audit,
-                            by_admin,
-                            planned_at,
+                            audit: job.audit,
+                            by_admin: job.by_admin,
+                            planned_at: job.planned_at,
                         });
                     }
                     Err(refusal) => {

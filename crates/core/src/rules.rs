@@ -289,8 +289,8 @@ pub(crate) const RULES_OF_COLD_UPGRADES: u32 = 13;
 /// First version that remembers the erasures of guests.
 pub const RULES_OF_ERASURES: u32 = 13;
 
-/// Returns the version that content needs: `rules` if the content `is_used`, and otherwise the
-/// version of the first release.
+/// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
+/// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {
-    if is_used { rules } else { RULES_OF_FIRST_RELEASE }
+    if is_used { rules } else { OLDEST_PEER }
 }

@@ -68,15 +68,8 @@ use self::commands::{
     operations, operations_of_rules_9, operations_with_bundles, operations_with_one_new_field,
 };
 
-/// The rules version of each release, with the descriptors of the messages that its voters know.
-const RELEASES: &[(u32, &[u8])] = &[
-    (5, include_bytes!("../../../cluster-tests/fixtures/api-c8c66d2.bin")),
-    (8, include_bytes!("../../../cluster-tests/fixtures/api-61913fe.bin")),
-    (9, include_bytes!("../../../cluster-tests/fixtures/api-a9bab24.bin")),
-    (10, include_bytes!("../../../cluster-tests/fixtures/api-fc3ad30.bin")),
-    (11, include_bytes!("../../../cluster-tests/fixtures/api-2667f8a.bin")),
-    (12, include_bytes!("../../../cluster-tests/fixtures/api-ee016ab.bin")),
-];
+/// Descriptors of the messages that the voters of the last release know.
+const LAST_RELEASE: &[u8] = include_bytes!("../../../cluster-tests/fixtures/api-2d8ede4.bin");
 
 fn address() -> core::NodeAddress {
     let at = |port| format!("192.0.2.1:{port}");
@@ -506,34 +499,8 @@ fn decoded(bytes: &[u8]) -> Result<Vec<core::Command>, Malformed> {
     decode_batch(bytes)?.1.collect()
 }
 
-#[test]
-fn stored_bytes_stay_what_they_are() {
-    let mut lines = Vec::new();
-    for record in records()
-        .into_iter()
-        .chain(changes::records())
-        .chain(records_with_flags())
-        .chain(agent_on_chosen_node())
-        .chain(team::changed_records())
-        .chain(team::resting_records())
-        .chain(bills::changed_record())
-        .chain(separation::changed_record())
-        .chain(healing::changed_records())
-        .chain(outcomes::changed_records())
-        .chain(replacements::changed_record())
-        .chain(team::fleet_without_repeats())
-        .chain(compatibility::changed_record())
-        .chain(tasks::changed_records())
-        .chain(tasks::with_queues().0)
-        .chain([tasks::limited_schedule().0])
-        .chain(hosting::records())
-        .chain([tasks::with_details().0, tasks::telling().0, bounds::erasing().0])
-        .chain([tasks::approving().0, webhooks::limited().0])
-    {
-        let bytes = encode_record(&record);
-        assert_eq!(decode_record(&bytes).unwrap(), record);
-        lines.push(format!("record {}", hex(&bytes)));
-    }
+/// Returns the examples of operations. Those with an even number get a request id.
+fn numbered_operations() -> Vec<(usize, Op)> {
     let all = operations().into_iter().chain(operations_of_rules_9()).enumerate();
     let all = all.chain(changes::operations().into_iter().enumerate());
     let all = all.chain(team::operations().into_iter().enumerate());
@@ -566,11 +533,45 @@ fn stored_bytes_stay_what_they_are() {
         .chain((0..).zip(routes::of_rules_13()));
     let all = all.chain((0..).zip(bots::resting())).chain((0..).zip(webhooks::limited().1));
     let all = all.chain([(1, webhooks::with_sockets())]);
-    for (number, operation) in all.chain(operations_with_bundles().into_iter().enumerate()) {
+    let all = all.chain(compatibility::operations_with_keys().into_iter().enumerate());
+    all.chain(operations_with_bundles().into_iter().enumerate()).collect()
+}
+
+#[test]
+fn stored_bytes_stay_what_they_are() {
+    let mut lines = Vec::new();
+    for record in records()
+        .into_iter()
+        .chain(changes::records())
+        .chain(records_with_flags())
+        .chain(agent_on_chosen_node())
+        .chain(team::changed_records())
+        .chain(team::resting_records())
+        .chain(bills::changed_record())
+        .chain(separation::changed_record())
+        .chain(healing::changed_records())
+        .chain(outcomes::changed_records())
+        .chain(replacements::changed_record())
+        .chain(team::fleet_without_repeats())
+        .chain(compatibility::changed_record())
+        .chain(compatibility::migrated_records())
+        .chain(tasks::changed_records())
+        .chain(tasks::with_queues().0)
+        .chain([tasks::limited_schedule().0])
+        .chain(hosting::records())
+        .chain([tasks::with_details().0, tasks::telling().0, bounds::erasing().0])
+        .chain([tasks::approving().0, webhooks::limited().0])
+    {
+        let bytes = encode_record(&record);
+        assert_eq!(decode_record(&bytes).unwrap(), record);
+        lines.push(format!("record {}", hex(&bytes)));
+    }
+    let file = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/tests/golden_storage.txt";
+    let mut stored = fs::read_to_string(&file).unwrap_or_default();
+    for (number, operation) in numbered_operations() {
         let request =
             (number % 2 == 0).then(|| core::Request { id: "key".parse().unwrap(), fingerprint: 1 });
-        // Older commands keep the version of their golden bytes.
-        let rules = operation.min_rules().max(8);
+        let newest = operation.min_rules();
         let audit = matches!(operation, Op::RecordAccess(_)).then(|| Box::new(team::note()));
         let by_admin = matches!(operation, Op::PurgeFleet(_));
         let commands = vec![core::Command {
@@ -581,13 +582,14 @@ fn stored_bytes_stay_what_they_are() {
             by_admin,
             planned_at: None,
         }];
+        // An older command keeps the version of its golden bytes.
+        let is_golden = |rules: &u32| stored.contains(&hex(&encode_batch(*rules, &commands)));
+        let rules = (8..newest).find(is_golden).unwrap_or(newest);
         let bytes = encode_batch(rules, &commands);
         assert_eq!(decode_batch(&bytes).unwrap().0, rules);
         assert_eq!(decoded(&bytes).unwrap(), commands);
         lines.push(format!("batch {}", hex(&bytes)));
     }
-    let file = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/tests/golden_storage.txt";
-    let mut stored = fs::read_to_string(&file).unwrap_or_default();
     for line in &lines {
         if !stored.lines().any(|old| old == line) {
             assert!(std::env::var_os("UPDATE").is_some(), "not in {file}: {line}");
@@ -745,58 +747,12 @@ fn has_unknown_fields(value: &Value) -> bool {
 }
 
 #[test]
-fn a_command_needs_newer_rules_exactly_if_a_release_cannot_read_it() {
-    for (rules, descriptors) in RELEASES {
-        let pool = DescriptorPool::decode(*descriptors).unwrap();
-        for operation in operations()
-            .into_iter()
-            .chain(operations_with_one_new_field())
-            .chain(operations_of_rules_9())
-            .chain(operations_with_bundles())
-            .chain(changes::operations())
-            .chain(team::operations())
-            .chain(bills::operations())
-            .chain(bounds::operations())
-            .chain(tasks::operations())
-            .chain(tasks::with_queues().1)
-            .chain(webhooks::operations().into_iter().chain(webhooks::limited().1))
-            .chain(site::operations().into_iter().filter(|it| !matches!(it, Op::Reseal(_))))
-            .chain(separation::operations())
-            .chain(allowed_hosts::operations())
-            .chain([setup::operation(), bounds::erasing().1])
-            .chain(healing::operations())
-            .chain(outcomes::operations())
-            .chain(tasks::telling().1)
-            .chain(tasks::approving().1)
-            .chain(replacements::operations())
-            .chain(compatibility::operations())
-            .chain(reseal::operations())
-            .chain(hosting::operations())
-            .chain([routes::operation(), routes::plain_operation(), bots::operation()])
-            .chain([bots::listening(), routes::with_provider(), bots::embedding(), bots::texting()])
-            .chain([bots::greeting(), bots::linking()])
-            .chain(routes::of_rules_13())
-            .chain(bots::resting())
-        {
-            let read = Value::Message(stored_command(&pool, operation.clone()));
-            let is_refused = operation.min_rules() > *rules;
-            // Roles and causes are plain numbers, so descriptors do not show that one is new.
-            let is_owner = matches!(&operation, Op::CreateGrant(it)
-                if it.grant.role == core::model::GrantRole::Owner);
-            let is_sick =
-                matches!(&operation, Op::EvictAgents(it) if it.cause == core::Cause::SickNode);
-            let is_failure =
-                matches!(&operation, Op::EvictAgents(it) if it.cause == core::Cause::Failure);
-            let stops = matches!(&operation, Op::CreateAgents(it)
-                if it.agents.iter().any(|it| it.spec.idle == Some(core::model::Idle::Stop)));
-            let approves = matches!(&operation, Op::CreateGrant(it)
-                if it.grant.may.contains(&core::model::Right::Approve));
-            let is_unreadable = (is_failure && *rules < 12)
-                || ((stops || approves) && *rules < 13)
-                || has_unknown_fields(&read)
-                || (is_owner && *rules < 10)
-                || (is_sick && *rules < 11);
-            assert_eq!(is_refused, is_unreadable, "rules {rules}: {operation:?}");
-        }
+fn a_command_needs_newer_rules_exactly_if_the_last_release_cannot_read_it() {
+    let pool = DescriptorPool::decode(LAST_RELEASE).unwrap();
+    let examples = numbered_operations().into_iter().map(|(_, operation)| operation);
+    for operation in examples.chain(operations_with_one_new_field()) {
+        let read = Value::Message(stored_command(&pool, operation.clone()));
+        let is_refused = operation.min_rules() > core::rules::OLDEST_PEER;
+        assert_eq!(is_refused, has_unknown_fields(&read), "{operation:?}");
     }
 }

@@ -3,12 +3,12 @@
 use std::{path::Path, sync::Arc};
 
 use fleet_core::{
-    AcceptHome, CreateFleet, DeleteAgents, HomeMode, HomePolicy, InitCluster, NodeReport,
-    NoteBackup, RULES, RULES_OF_FIRST_RELEASE, RegisterNode, Wants,
+    CreateFleet, InitCluster, NodeReport, RULES, RULES_OF_FIRST_RELEASE, RegisterNode, Wants,
+    model::Models, rules::OLDEST_PEER,
 };
-use fleet_proto::error::{metadata, reason};
+use fleet_proto::error::reason;
 use fleet_raft::{LogLimits, RaftConfig};
-use fleet_types::{Labels, LeaseProfile, LeaseTiming, Timestamp};
+use fleet_types::{Labels, LeaseProfile, LeaseTiming};
 
 use super::*;
 use crate::test_records::{NODE, registered_node};
@@ -52,17 +52,17 @@ async fn register(proposer: &Proposer, rules: u32) {
     proposer.submit(Operation::RegisterNode(register)).await.unwrap();
 }
 
-fn create_fleet(name: &str, mode: Option<HomeMode>) -> Operation {
+fn create_fleet(name: &str, trials_ignore_chats: bool) -> Operation {
     Operation::CreateFleet(CreateFleet {
         shared: fleet_core::model::Shared::default(),
         fleet: name.parse().unwrap(),
         config: String::new(),
         labels: Labels::default(),
-        wants: Wants { home: HomePolicy { mode, age_max_s: 0 }, ..Wants::default() },
+        wants: Wants::default(),
         ports: 0,
         priority: 0,
         secrets: Vec::new(),
-        models: fleet_core::model::Models::default(),
+        models: Models { trials_ignore_chats, ..Models::default() },
     })
 }
 
@@ -70,39 +70,35 @@ fn create_fleet(name: &str, mode: Option<HomeMode>) -> Operation {
 async fn an_old_voter_gets_no_entry_that_it_cannot_read() {
     let dir = tempfile::tempdir().unwrap();
     let proposer = start(dir.path()).await;
-    register(&proposer, RULES_OF_FIRST_RELEASE).await;
+    register(&proposer, OLDEST_PEER).await;
     let index = proposer.raft.applied_index();
     let before = *index.borrow();
 
-    let backup = Operation::NoteBackup(NoteBackup { taken: Timestamp(1) });
-    let exact = create_fleet("exact", Some(HomeMode::Exact));
-    let accept = Operation::AcceptHome(AcceptHome { agent: "f/a".parse().unwrap() });
-    let delete = Operation::DeleteAgents(DeleteAgents { agents: Vec::new(), finish_ms: 0 });
-    for (operation, expected, detail) in [
-        (&backup, "VOTER_TOO_OLD", None),
-        (&exact, "VOTER_TOO_OLD", None),
-        (&accept, "VOTER_TOO_OLD", Some(("agent", "fleets/f/agents/a"))),
-        (&delete, "BUILD_TOO_OLD", Some(("subject", "1"))),
-    ] {
-        assert!(!proposer.allows(operation), "{operation:?}");
-        let refusal = proposer.submit(operation.clone()).await.unwrap_err();
-        assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
-        assert_eq!(reason(&refusal).as_deref(), Some(expected), "{operation:?}");
-        if let Some((key, value)) = detail {
-            assert_eq!(metadata(&refusal, key).as_deref(), Some(value));
-        }
-    }
+    let new = create_fleet("new", true);
+    assert!(!proposer.allows(&new));
+    let refusal = proposer.submit(new.clone()).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
+    assert_eq!(reason(&refusal).as_deref(), Some("VOTER_TOO_OLD"));
     assert_eq!(*index.borrow(), before, "a refused command reached the log");
 
     // A refusal does not hold up the commands that wait beside the refused one.
-    let plain = create_fleet("plain", None);
-    let (refused, done) = tokio::join!(proposer.submit(backup.clone()), proposer.submit(plain));
+    let plain = create_fleet("plain", false);
+    let (refused, done) = tokio::join!(proposer.submit(new.clone()), proposer.submit(plain));
     assert!(refused.is_err() && done.is_ok(), "{refused:?}, {done:?}");
 
     register(&proposer, RULES).await;
-    for operation in [backup, exact, delete] {
-        assert!(proposer.allows(&operation), "{operation:?}");
-        proposer.submit(operation).await.unwrap();
-    }
+    assert!(proposer.allows(&new));
+    proposer.submit(new).await.unwrap();
+    proposer.raft.shutdown().await;
+}
+
+/// After a cold upgrade, the stored reports are old until each voter has registered again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stored_report_of_an_old_release_lowers_no_entry_below_the_oldest_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let proposer = start(dir.path()).await;
+    register(&proposer, RULES_OF_FIRST_RELEASE).await;
+    assert_eq!(proposer.raft.rules(), OLDEST_PEER);
+    proposer.submit(create_fleet("plain", false)).await.unwrap();
     proposer.raft.shutdown().await;
 }

@@ -59,6 +59,8 @@ impl Context {
 /// The behaviour of an [`Operation`].
 pub(crate) trait Apply {
     /// Returns the oldest rules version whose voters can read this command with all its content.
+    ///
+    /// Only a command or a field that is newer than the last release needs more than the default.
     fn min_rules(&self) -> u32 {
         OLDEST_PEER
     }

@@ -35,7 +35,6 @@ use crate::{
         Agent, CopyList, Desired, Evidence, HomeMode, HomePolicy, HomeSource, Node, NodeStatus,
         PendingReason, Predecessor,
     },
-    rules::{RULES_OF_COPY_LISTS, RULES_OF_OUTCOMES},
     scheduler::pending::waits_for_home,
     state::{State, recovery::is_unplaced_since_recovery},
 };
@@ -204,11 +203,6 @@ fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
 }
 
-/// Returns the list of an agent, unless a voter of an earlier release keeps nodes from storing lists.
-fn list_of<'a>(state: &State, agent: &'a Agent) -> Option<&'a CopyList> {
-    agent.writes().list.as_ref().filter(|_| state.rules() >= RULES_OF_COPY_LISTS)
-}
-
 /// Returns whether the best of the `known` states has every acknowledged write.
 fn has_all_acknowledged(known: &[&KnownHome], list: &CopyList) -> bool {
     let is_sound = best(known, Some(list)).is_some_and(|(home, _)| home.is_sound());
@@ -254,7 +248,10 @@ impl Homes {
     }
 
     fn best_of(&self, state: &State, id: &AgentId) -> Option<(&KnownHome, Timestamp)> {
-        best(&self.reachable(state, id, None), state.agent(id).and_then(|it| list_of(state, it)))
+        best(
+            &self.reachable(state, id, None),
+            state.agent(id).and_then(|it| it.writes().list.as_ref()),
+        )
     }
 
     /// Returns the newest state of a name on a live node.
@@ -316,7 +313,7 @@ impl Homes {
             return Choice::Any;
         }
         let known = self.reachable(state, &agent.id, from.lost);
-        let list = list_of(state, agent);
+        let list = agent.writes().list.as_ref();
         let is_whole = list.is_none_or(|list| has_all_acknowledged(&known, list));
         // A state of a later generation exists only after a recovery.
         let newest = best(&known, list)
@@ -365,7 +362,7 @@ impl Homes {
     /// Returns whether the states within reach may lack acknowledged writes.
     fn may_lack_writes(&self, state: &State, agent: &Agent, from: Departure<'_>) -> bool {
         let known = self.reachable(state, &agent.id, from.lost);
-        if let Some(list) = list_of(state, agent) {
+        if let Some(list) = agent.writes().list.as_ref() {
             return !has_all_acknowledged(&known, list);
         }
         // Without a list, any node that has gone since the newest copy may have been the keeper.
@@ -375,8 +372,7 @@ impl Homes {
             from.former.is_none_or(|it| it.0 != node.id)
                 && node.health.absent_since.map_or(is_away, |at| at > copied)
         };
-        agent.writes().are_uncopied
-            || state.nodes().values().any(has_gone) && state.rules() >= RULES_OF_OUTCOMES
+        agent.writes().are_uncopied || state.nodes().values().any(has_gone)
     }
 
     /// Returns whether an agent waits for its lost node, because the states within reach may lack
@@ -411,14 +407,12 @@ impl Homes {
             return false;
         }
         let mut known = self.known.get(&agent.id).into_iter().flatten();
-        let has_damaged_keeper = list_of(state, agent).is_none() && !known.all(KnownHome::is_sound);
+        let has_damaged_keeper = agent.writes().list.is_none() && !known.all(KnownHome::is_sound);
         // Such an agent may acknowledge while its node reaches no leader.
         let outlasts_leader =
             agent.spec.class != AgentClass::Strict && agent.desired == Desired::Running;
         self.may_lack_writes(state, agent, from)
-            || (has_damaged_keeper || outlasts_leader)
-                && !agent.takes_any_home
-                && state.rules() >= RULES_OF_OUTCOMES
+            || (has_damaged_keeper || outlasts_leader) && !agent.takes_any_home
     }
 
     /// Returns the HOMEs with which an agent may begin that has never had a node. `former` is the

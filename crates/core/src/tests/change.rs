@@ -91,7 +91,6 @@ fn step_of(
     let reload = if takes_live { Cost::Live } else { Cost::Restart };
     let mut next = NextStep::Wait;
     for operation in next_commands(state, &fleet(0), report, reload) {
-        assert!(operation.min_rules() <= rules, "{operation:?}");
         apply_by(rules, state, index, &command(operation.clone())).unwrap();
         next = match operation {
             Operation::RollAgents(roll) => NextStep::Roll(roll.agents),

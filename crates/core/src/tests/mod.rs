@@ -21,6 +21,7 @@ mod hosting;
 pub(crate) mod loss_check;
 pub(crate) mod moves;
 mod naive_planner;
+mod old_settings;
 pub(crate) mod placement;
 pub(crate) mod properties;
 pub(crate) mod rebalance;

@@ -17,6 +17,7 @@ use strum::VariantNames;
 
 use crate::{
     constraints::{self, NodeConstraints},
+    rules::OLDEST_PEER,
     scheduler::{
         eligible,
         explain::{Loss, Verdict, explain, loss},
@@ -97,7 +98,7 @@ fn run_history(rules: u32, steps: &[Step], seen: &mut Seen) -> TestCaseResult {
         let index = 2 + number as u64;
         let Some(command) = propose(&history.state, number, step) else { continue };
         let needed = command.operation.min_rules();
-        prop_assert!((RULES_OF_FIRST_RELEASE..=RULES).contains(&needed), "no cluster has {needed}");
+        prop_assert!((OLDEST_PEER..=RULES).contains(&needed), "no cluster has {needed}");
         if needed > rules {
             // The proposer refuses such a command.
             continue;
@@ -201,7 +202,7 @@ fn any_history_leaves_a_sound_state() {
     if config.rng_seed == RngSeed::Random {
         config.rng_seed = RngSeed::Fixed(1);
     }
-    let rules = prop_oneof![3 => Just(RULES), 1 => RULES_OF_FIRST_RELEASE..RULES];
+    let rules = prop_oneof![3 => Just(RULES), 1 => Just(OLDEST_PEER)];
     let histories = (rules, proptest::collection::vec(step(), 1..160));
     let seen = RefCell::new(Seen::default());
     let run = |(rules, steps): (u32, Vec<Step>)| run_history(rules, &steps, &mut seen.borrow_mut());

@@ -1,7 +1,7 @@
 //! Examples of the settings for compatibility, and of a stated default of attempts.
 
 use fleet_core::{
-    Cluster, Operation as Op, Record, commands::SetCompatibility, model::Compatibility,
+    Cluster, EventKind, Operation as Op, Record, commands::SetCompatibility, model::Compatibility,
 };
 
 use super::{records, tasks};
@@ -30,4 +30,34 @@ pub fn operations() -> Vec<Op> {
         Some(Op::SubmitTasks(submit))
     });
     vec![Op::SetCompatibility(set), submit.unwrap()]
+}
+
+/// Returns a fleet with `trials_ignore_chats`, and a fleet with `refusals_skip_fallbacks`.
+pub fn operations_with_keys() -> [Op; 2] {
+    let Op::CreateFleet(mut ignoring) = super::routes::operation() else { unreachable!() };
+    let mut skipping = ignoring.clone();
+    ignoring.models.trials_ignore_chats = true;
+    skipping.models.routes.values_mut().last().unwrap().options.refusals_skip_fallbacks = true;
+    [ignoring, skipping].map(Op::CreateFleet)
+}
+
+/// Returns the event of the migration, and fleets with the keys that it sets.
+pub fn migrated_records() -> Vec<Record> {
+    let mut migrated = Vec::new();
+    if let Some(Record::Event(mut event)) =
+        records().into_iter().find(|it| matches!(it, Record::Event(_)))
+    {
+        event.what = EventKind::SettingsMigrated { settings: vec!["chats-run-once".into()] };
+        migrated.push(Record::Event(event));
+    }
+    for operation in operations_with_keys() {
+        let fleet = records().into_iter().find(|it| matches!(it, Record::Fleet(_)));
+        let (Op::CreateFleet(create), Some(Record::Fleet(mut fleet))) = (operation, fleet) else {
+            unreachable!()
+        };
+        fleet.models = create.models;
+        migrated.push(Record::Fleet(fleet));
+    }
+    assert_eq!(migrated.len(), 3);
+    migrated
 }

@@ -8,10 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents::keep_choice},
     model::{Evidence, HomeMode, HomeSource, Lifecycle, PendingReason},
     rejection::Rejection,
-    rules::{
-        RULES_OF_COPY_LISTS, RULES_OF_DESCENT, RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE,
-        needed_if,
-    },
+    rules::{RULES_OF_HOME_COPIES, RULES_OF_MOVES_IN_PLACE},
     state::State,
 };
 
@@ -35,11 +32,6 @@ pub struct ConfirmStopped {
 }
 
 impl Apply for ConfirmStopped {
-    fn min_rules(&self) -> u32 {
-        needed_if(self.has_not_arrived, RULES_OF_DESCENT)
-            .max(needed_if(self.home_number != StateNumber::default(), RULES_OF_COPY_LISTS))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { rules, revision, .. } = context;
         state.require_epoch(self.node, self.epoch)?;

@@ -20,7 +20,7 @@ use crate::{
         Shared, Wants, Writes,
     },
     rejection::{Rejection, TaskRejection, amount_in_words},
-    rules::{RULES_OF_COPY_LISTS, RULES_OF_DESCENT, RULES_OF_FIRST_RELEASE},
+    rules::{RULES_OF_COPY_LISTS, RULES_OF_DESCENT},
     state::State,
 };
 
@@ -49,13 +49,6 @@ pub struct CreateAgents {
 }
 
 impl Apply for CreateAgents {
-    fn min_rules(&self) -> u32 {
-        self.agents
-            .iter()
-            .map(|draft| draft.spec.min_rules())
-            .fold(RULES_OF_FIRST_RELEASE, u32::max)
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         check_all(state, self)?;
         make(state, context, &self.fleet, &self.agents)?;

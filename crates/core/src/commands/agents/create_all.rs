@@ -18,7 +18,7 @@ use crate::{
     },
     model::Models,
     rejection::Rejection,
-    rules::RULES_OF_TOGETHER,
+    rules::OLDEST_PEER,
     state::State,
 };
 
@@ -35,10 +35,7 @@ pub struct CreateAll {
 
 impl Apply for CreateAll {
     fn min_rules(&self) -> u32 {
-        let of_fleets = self.fleets.iter().map(CreateFleet::min_rules);
-        let drafts = self.agents.iter().flat_map(|(_, drafts)| drafts);
-        let of_agents = drafts.map(|draft| draft.spec.min_rules());
-        of_fleets.chain(of_agents).fold(RULES_OF_TOGETHER, u32::max)
+        self.fleets.iter().map(CreateFleet::min_rules).fold(OLDEST_PEER, u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Fleet, Models, Shared, Wants},
     rejection::Rejection,
-    rules::{RULES_OF_CLAIMS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
+    rules::{RULES_OF_CLAIMS, RULES_OF_SEPARATE_CHANGES},
     state::State,
 };
 
@@ -40,11 +40,7 @@ pub struct CreateFleet {
 
 impl Apply for CreateFleet {
     fn min_rules(&self) -> u32 {
-        let of_secrets = needed_if(!self.secrets.is_empty(), RULES_OF_SECRETS);
-        of_secrets
-            .max(self.wants.min_rules())
-            .max(self.shared.min_rules())
-            .max(self.models.min_rules())
+        self.models.min_rules()
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -9,7 +9,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Lifecycle,
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -21,10 +20,6 @@ pub struct DeleteAgent {
 }
 
 impl Apply for DeleteAgent {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { rules, revision, .. } = context;
         let mut agent = state.require_agent(&self.agent)?.clone();

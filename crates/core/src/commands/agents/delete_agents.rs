@@ -8,7 +8,6 @@ use fleet_types::{AgentId, Timestamp, limits::AGENTS_PER_CALL_MAX};
 use crate::{
     commands::{Apply, Context, DeleteAgent, Outcome},
     rejection::Rejection,
-    rules::{RULES_OF_SHRINKING, RULES_OF_TOGETHER, needed_if},
     state::State,
 };
 
@@ -40,10 +39,6 @@ impl DeleteAgents {
 }
 
 impl Apply for DeleteAgents {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TOGETHER.max(needed_if(self.finish_ms > 0, RULES_OF_SHRINKING))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.agents.len() > AGENTS_PER_CALL_MAX {
             return Err(Rejection::LimitReached {

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Secret, SecretValue},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -35,10 +34,6 @@ fn keep_asked_values(state: &mut State, name: &FleetName, revision: Revision) {
 }
 
 impl Apply for DeleteFleet {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if !state.fleets().contains_key(&self.fleet) {
             return Err(Rejection::FleetUnknown(self.fleet.clone()));

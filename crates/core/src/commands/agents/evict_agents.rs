@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Cause, EventKind, Lifecycle},
     rejection::Rejection,
-    rules::{RULES_OF_CHOSEN_NODES, RULES_OF_HEALING, RULES_OF_OUTCOMES, needed_if},
     state::{Moment, State},
 };
 
@@ -36,12 +35,6 @@ pub struct EvictAgents {
 }
 
 impl Apply for EvictAgents {
-    fn min_rules(&self) -> u32 {
-        needed_if(self.cause == Cause::Choice, RULES_OF_CHOSEN_NODES)
-            .max(needed_if(self.cause == Cause::SickNode, RULES_OF_HEALING))
-            .max(needed_if(self.cause == Cause::Failure, RULES_OF_OUTCOMES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.agents.len() > EVICTIONS_MAX {
             return Err(Rejection::LimitReached { what: "evictions", limit: EVICTIONS_MAX });

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Troubles,
     rejection::Rejection,
-    rules::RULES_OF_TROUBLES,
     state::State,
 };
 
@@ -33,10 +32,6 @@ pub struct NoteTroubles {
 }
 
 impl Apply for NoteTroubles {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TROUBLES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.notes.len() > EVICTIONS_MAX {
             return Err(Rejection::LimitReached { what: "notes", limit: EVICTIONS_MAX });

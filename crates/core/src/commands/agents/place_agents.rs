@@ -25,10 +25,6 @@ pub struct PlaceAgents {
 }
 
 impl Apply for PlaceAgents {
-    fn min_rules(&self) -> u32 {
-        self.homes.min_rules()
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let now = context.now();
         for (id, node) in &self.moves {

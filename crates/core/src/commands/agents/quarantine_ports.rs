@@ -14,7 +14,6 @@ use crate::{
     constraints::matches,
     model::{Agent, Cause, EventKind, Evidence, Lifecycle, accepts_agents},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -34,10 +33,6 @@ pub struct QuarantinePorts {
 }
 
 impl Apply for QuarantinePorts {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         let agent = state.require_agent(&self.agent)?;

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, QuarantineCause},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -24,10 +23,6 @@ pub struct ReleasePorts {
 }
 
 impl Apply for ReleasePorts {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         for block in &self.blocks {

@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::EventKind,
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -33,10 +32,6 @@ pub struct ReportDoubleRun {
 }
 
 impl Apply for ReportDoubleRun {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         let agent = state.require_agent(&self.agent)?;

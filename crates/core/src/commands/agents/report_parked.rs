@@ -10,7 +10,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, EventKind},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -39,10 +38,6 @@ pub struct Parked {
 }
 
 impl Apply for ReportParked {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         if self.agents.len() > ENDED_MAX {

@@ -9,7 +9,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, EventKind},
     rejection::Rejection,
-    rules::{RULES_OF_KILLS, needed_if},
     state::State,
 };
 
@@ -42,10 +41,6 @@ pub struct Restarted {
 }
 
 impl Apply for ReportRestarted {
-    fn min_rules(&self) -> u32 {
-        needed_if(self.killed, RULES_OF_KILLS)
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         if self.agents.len() > ENDED_MAX {

@@ -12,7 +12,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, AgentSpec, Node},
     rejection::Rejection,
-    rules::RULES_OF_VERSIONS,
     state::State,
 };
 
@@ -75,10 +74,6 @@ pub fn older_versions(installed: &InstalledRuntimes) -> InstalledRuntimes {
 }
 
 impl Apply for ReportVersions {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_VERSIONS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         state.require_epoch(self.node, self.epoch)?;

@@ -6,7 +6,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Desired, Lifecycle},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -20,10 +19,6 @@ pub struct SetAgentDesired {
 }
 
 impl Apply for SetAgentDesired {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let agent = state.require_agent(&self.agent)?;

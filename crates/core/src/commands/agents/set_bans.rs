@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Ban, BanCount},
     rejection::Rejection,
-    rules::{RULES_OF_OUTCOMES, RULES_OF_TROUBLES, needed_if},
     state::State,
 };
 
@@ -24,10 +23,6 @@ pub struct SetBans {
 }
 
 impl Apply for SetBans {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_OUTCOMES.max(needed_if(!self.counts.is_empty(), RULES_OF_TROUBLES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_node(self.node)?.clone();
         node.health.bans.clone_from(&self.bans);

@@ -8,7 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Grant, GrantRole},
     rejection::Rejection,
-    rules::{RULES_OF_DOMAINS, RULES_OF_GRANTS, RULES_OF_HOSTING, RULES_OF_OWNERS},
+    rules::RULES_OF_GRANTS,
     state::State,
 };
 
@@ -31,19 +31,6 @@ pub struct CreateGrant {
 }
 
 impl Apply for CreateGrant {
-    fn min_rules(&self) -> u32 {
-        if self.grant.may.contains(&crate::model::Right::Approve) {
-            return crate::rules::RULES_OF_APPROVALS;
-        }
-        if self.grant.login.is_some() {
-            return RULES_OF_DOMAINS;
-        }
-        if !self.grant.may.is_empty() || self.grant.invitation_sha256.is_some() {
-            return RULES_OF_HOSTING;
-        }
-        if self.grant.role == GrantRole::Owner { RULES_OF_OWNERS } else { RULES_OF_GRANTS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { revision, at, .. } = context;
         check_nodes(state)?;
@@ -82,10 +69,6 @@ pub struct AcceptInvitation {
 }
 
 impl Apply for AcceptInvitation {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_HOSTING
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let grant = state.grants().get(&self.name).filter(|it| it.id == self.id);
         let grant = grant.ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
@@ -105,10 +88,6 @@ pub struct RevokeGrant {
 }
 
 impl Apply for RevokeGrant {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_GRANTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.remove_grant(&self.name).ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
         Ok(Outcome::Done(context.revision))
@@ -120,10 +99,6 @@ impl Apply for RevokeGrant {
 pub struct EndCertificates;
 
 impl Apply for EndCertificates {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_GRANTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         check_nodes(state)?;
         let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
@@ -139,10 +114,6 @@ impl Apply for EndCertificates {
 pub struct RecordAccess;
 
 impl Apply for RecordAccess {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_GRANTS
-    }
-
     fn apply(&self, _: &mut State, context: Context) -> Result<Outcome, Rejection> {
         Ok(Outcome::Done(context.revision))
     }

@@ -10,7 +10,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, Node, NodeAddress, NodeStatus, Role, Schedulable},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -30,10 +29,6 @@ pub struct AdmitNode {
 }
 
 impl Apply for AdmitNode {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { revision, at, .. } = context;
         let token = state.tokens().get(&self.token).ok_or(Rejection::TokenUnknown)?;

@@ -9,7 +9,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{JoinToken, Role},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -29,10 +28,6 @@ pub struct CreateToken {
 }
 
 impl Apply for CreateToken {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { revision, at, .. } = context;
         let ttl_fits = (1_000..=TOKEN_TTL_MS_MAX).contains(&self.ttl_ms);

@@ -14,7 +14,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, Evidence, HomePlan, Lifecycle, NodeStatus},
     rejection::Rejection,
-    rules::{RULES_OF_DESCENT, RULES_OF_HOME_COPIES, needed_if},
+    rules::RULES_OF_HOME_COPIES,
     state::{State, recovery::Certainty},
 };
 
@@ -51,10 +51,6 @@ impl FenceNode {
 }
 
 impl Apply for FenceNode {
-    fn min_rules(&self) -> u32 {
-        self.homes.min_rules().max(needed_if(self.left != Timestamp(0), RULES_OF_DESCENT))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { rules, revision, .. } = context;
         let mut node = state.require_epoch(self.node, self.epoch)?.clone();

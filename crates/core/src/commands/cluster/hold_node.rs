@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, Hold, NodeStatus},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -42,10 +41,6 @@ pub enum HoldChange {
 }
 
 impl Apply for HoldNode {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut node = state.require_node(self.node)?.clone();

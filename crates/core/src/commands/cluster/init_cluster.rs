@@ -14,7 +14,7 @@ use crate::{
         Schedulable,
     },
     rejection::Rejection,
-    rules::{RULES_OF_FIRST_RELEASE, RULES_OF_SEPARATION, RULES_OF_UIDS},
+    rules::{RULES_OF_SEPARATION, RULES_OF_UIDS},
     state::State,
 };
 
@@ -36,10 +36,6 @@ pub struct InitCluster {
 }
 
 impl Apply for InitCluster {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { rules, revision, at } = context;
         if state.cluster().is_some() {

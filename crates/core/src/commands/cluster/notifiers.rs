@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Notifier, ToldProblem},
     rejection::Rejection,
-    rules::{RULES_OF_HOSTING, RULES_OF_NOTIFIERS},
     state::State,
 };
 
@@ -23,10 +22,6 @@ pub struct CreateNotifier {
 }
 
 impl Apply for CreateNotifier {
-    fn min_rules(&self) -> u32 {
-        if self.notifier.fleet.is_some() { RULES_OF_HOSTING } else { RULES_OF_NOTIFIERS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.check_new_notifier(&self.notifier.name, self.notifier.fleet.as_ref())?;
         state.put_notifier(Notifier { created: context.at, ..self.notifier.clone() });
@@ -67,10 +62,6 @@ pub struct DeleteNotifier {
 }
 
 impl Apply for DeleteNotifier {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_NOTIFIERS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let unknown = || Rejection::NotifierUnknown(self.name.clone());
         state.remove_notifier(&self.name).ok_or_else(unknown)?;
@@ -90,10 +81,6 @@ pub struct RecordTold {
 }
 
 impl Apply for RecordTold {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_NOTIFIERS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let known = state.notifiers().get(&self.name).filter(|it| it.salt == self.salt);
         let known = known.ok_or_else(|| Rejection::NotifierUnknown(self.name.clone()))?;

@@ -20,10 +20,6 @@ pub struct RecordNews {
 }
 
 impl Apply for RecordNews {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_NEWS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_node(self.node)?;
         state.record_event(context.now(), Some(self.node), None, EventKind::NodeNews(self.news));

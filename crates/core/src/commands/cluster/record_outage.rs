@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, Desired, EventKind, Node, NodeStatus, Placement},
     rejection::Rejection,
-    rules::RULES_OF_OUTAGES,
     state::State,
 };
 
@@ -44,10 +43,6 @@ impl RecordOutage {
 }
 
 impl Apply for RecordOutage {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_OUTAGES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let length_ms: u64 = self.length_ms;
         if state.outages_since(self.ended).any(|known| known.length_ms == length_ms) {

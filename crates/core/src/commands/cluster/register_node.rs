@@ -18,7 +18,7 @@ use crate::{
     rejection::Rejection,
     rules::{
         RULES_OF_ALLOWED_HOSTS, RULES_OF_APPROVALS, RULES_OF_GRANTS, RULES_OF_IDLING,
-        RULES_OF_NEWS, RULES_OF_RESTING, RULES_OF_VERSIONS, RULES_OF_WEBHOOKS, needed_if,
+        RULES_OF_NEWS, RULES_OF_RESTING, RULES_OF_WEBHOOKS,
     },
     state::{State, recovery::Certainty},
 };
@@ -103,11 +103,6 @@ fn revise_lists(state: &mut State, node: NodeId, keeps_lists: bool) {
 }
 
 impl Apply for RegisterNode {
-    fn min_rules(&self) -> u32 {
-        needed_if(!self.report.older_versions.is_empty(), RULES_OF_VERSIONS)
-            .max(needed_if(self.report.swap_bytes > 0, RULES_OF_IDLING))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         check(state, self)?;

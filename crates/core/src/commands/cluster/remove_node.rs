@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, NodeStatus, Role},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::{State, placing, quorum},
 };
 
@@ -20,10 +19,6 @@ pub struct RemoveNode {
 }
 
 impl Apply for RemoveNode {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let node = state.require_node(self.node)?;
         if node.role == Role::Voter {

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use crate::{
     commands::{Apply, Context, Outcome},
     rejection::Rejection,
-    rules::{RULES_OF_DOMAINS, RULES_OF_NEW_KEYS},
     state::{
         State,
         sealed::{SealedPlace, SealedValue},
@@ -31,11 +30,6 @@ pub struct Reseal {
 }
 
 impl Apply for Reseal {
-    fn min_rules(&self) -> u32 {
-        let has_site = self.values.iter().any(|it| matches!(it.place, SealedPlace::Site(_)));
-        if has_site { RULES_OF_DOMAINS } else { RULES_OF_NEW_KEYS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         for Resealed { place, previous_tag, sealed } in &self.values {
             let is_same = |it: SealedValue<'_>| {

@@ -10,7 +10,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, Desired, Lifecycle, NodeStatus},
     rejection::Rejection,
-    rules::RULES_OF_COPY_LISTS,
     state::State,
 };
 
@@ -35,10 +34,6 @@ pub struct RevokeLease {
 }
 
 impl Apply for RevokeLease {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_COPY_LISTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_epoch(self.node, self.epoch)?.clone();
         // The node may have emptied a list since the leader decided. The leader then decides again.

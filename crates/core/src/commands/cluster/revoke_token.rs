@@ -5,7 +5,6 @@ use fleet_types::TokenId;
 use crate::{
     commands::{Apply, Context, Outcome},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -17,10 +16,6 @@ pub struct RevokeToken {
 }
 
 impl Apply for RevokeToken {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if !state.tokens().contains_key(&self.token) {
             return Err(Rejection::TokenUnknown);

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, Health, Phase},
     rejection::Rejection,
-    rules::RULES_OF_HEALING,
     state::State,
 };
 
@@ -33,10 +32,6 @@ fn events(old: &Health, new: &Health) -> Vec<EventKind> {
 }
 
 impl Apply for SetHealth {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_HEALING
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_node(self.node)?.clone();
         for event in events(&node.health, &self.health) {

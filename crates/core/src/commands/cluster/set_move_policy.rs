@@ -4,7 +4,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::MovePolicy,
     rejection::Rejection,
-    rules::{RULES_OF_HEALING, RULES_OF_OUTCOMES, needed_if},
     state::State,
 };
 
@@ -16,11 +15,6 @@ pub struct SetMovePolicy {
 }
 
 impl Apply for SetMovePolicy {
-    fn min_rules(&self) -> u32 {
-        needed_if(!self.policy.heals, RULES_OF_HEALING)
-            .max(needed_if(self.policy.retries_parked, RULES_OF_OUTCOMES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();

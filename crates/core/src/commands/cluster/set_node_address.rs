@@ -6,7 +6,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::NodeAddress,
     rejection::Rejection,
-    rules::RULES_OF_ADDRESSES,
     state::State,
 };
 
@@ -20,10 +19,6 @@ pub struct SetNodeAddress {
 }
 
 impl Apply for SetNodeAddress {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_ADDRESSES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut node = state.require_node(self.node)?.clone();

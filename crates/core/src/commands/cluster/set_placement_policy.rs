@@ -6,7 +6,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::PlacementPolicy,
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -18,10 +17,6 @@ pub struct SetPlacementPolicy {
 }
 
 impl Apply for SetPlacementPolicy {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();

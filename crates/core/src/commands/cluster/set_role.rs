@@ -9,7 +9,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, NodeStatus, Role, RoleCause},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::{
         State,
         quorum::{check_quorum, has_enough_voters},
@@ -28,10 +27,6 @@ pub struct SetRole {
 }
 
 impl Apply for SetRole {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut node = state.require_node(self.node)?.clone();

@@ -12,7 +12,6 @@ use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents},
     model::{Agent, Cause, Drain, EventKind, NodeStatus, Schedulable, accepts_agents},
     rejection::Rejection,
-    rules::RULES_OF_FIRST_RELEASE,
     state::State,
 };
 
@@ -28,10 +27,6 @@ pub struct SetSchedulable {
 }
 
 impl Apply for SetSchedulable {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_FIRST_RELEASE
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let now = context.now();

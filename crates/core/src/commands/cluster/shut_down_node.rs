@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Eviction, Outcome, agents::evict_agents},
     model::{Agent, Cause},
     rejection::Rejection,
-    rules::RULES_OF_SHUTDOWN,
     state::State,
 };
 
@@ -27,10 +26,6 @@ pub struct ShutDownNode {
 }
 
 impl Apply for ShutDownNode {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_SHUTDOWN
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_epoch(self.node, self.epoch)?.clone();
         if self.agents.len() > EVICTIONS_MAX {

@@ -9,7 +9,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::EventKind,
     rejection::Rejection,
-    rules::{RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES},
+    rules::RULES_OF_OUTCOMES,
     state::State,
 };
 
@@ -21,10 +21,6 @@ pub struct AcceptHome {
 }
 
 impl Apply for AcceptHome {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_HOME_COPIES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         let mut agent = state.require_agent(&self.agent)?.clone();

@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, NoteBackup, Outcome},
     model::{BackupChecks, BackupRun, BackupTarget},
     rejection::Rejection,
-    rules::{RULES_OF_BACKUP_CHECKS, RULES_OF_BACKUP_TARGETS},
     state::State,
 };
 
@@ -23,10 +22,6 @@ pub struct SetBackupTarget {
 }
 
 impl Apply for SetBackupTarget {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_BACKUP_TARGETS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { revision, at, .. } = context;
         state.cluster().ok_or(Rejection::NoCluster)?;
@@ -68,10 +63,6 @@ pub struct RequestBackup {
 }
 
 impl Apply for RequestBackup {
-    fn min_rules(&self) -> u32 {
-        if *self == Self::default() { RULES_OF_BACKUP_TARGETS } else { RULES_OF_BACKUP_CHECKS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if let Some(mut backups) = state.backups().filter(|backups| backups.is_on).cloned() {
             backups.requested = context.revision;
@@ -91,13 +82,6 @@ pub struct NoteBackupRun {
 }
 
 impl Apply for NoteBackupRun {
-    fn min_rules(&self) -> u32 {
-        match self.run.checks.is_some() || !self.run.left_out.is_empty() {
-            true => RULES_OF_BACKUP_CHECKS,
-            false => RULES_OF_BACKUP_TARGETS,
-        }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let run = &self.run;
         let backups = state.backups().filter(|backups| backups.configured <= run.ticket);

@@ -17,10 +17,6 @@ pub struct NoteBackup {
 }
 
 impl Apply for NoteBackup {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_BACKUPS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Context { revision, at, rules } = context;
         let mut cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();

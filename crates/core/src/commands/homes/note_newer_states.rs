@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, EventKind},
     rejection::Rejection,
-    rules::RULES_OF_COPY_LISTS,
     state::State,
 };
 
@@ -42,10 +41,6 @@ pub struct NoteNewerStates {
 }
 
 impl Apply for NoteNewerStates {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_COPY_LISTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.states.len() > EVICTIONS_MAX {
             return Err(Rejection::LimitReached { what: "agents", limit: EVICTIONS_MAX });

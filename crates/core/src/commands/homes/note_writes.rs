@@ -7,7 +7,6 @@ use fleet_types::{AgentId, Generation, limits::EVICTIONS_MAX};
 use crate::{
     commands::{Apply, Context, Outcome},
     rejection::Rejection,
-    rules::RULES_OF_OUTCOMES,
     state::State,
 };
 
@@ -32,10 +31,6 @@ pub struct NoteWrites {
 }
 
 impl Apply for NoteWrites {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_OUTCOMES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.agents.len() > EVICTIONS_MAX {
             return Err(Rejection::LimitReached { what: "agents", limit: EVICTIONS_MAX });

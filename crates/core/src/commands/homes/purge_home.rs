@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, DeleteAgent, Outcome, hosting::shares},
     model::{NodeStatus, Purge},
     rejection::Rejection,
-    rules::RULES_OF_DESCENT,
     state::State,
 };
 
@@ -23,10 +22,6 @@ pub struct PurgeHome {
 }
 
 impl Apply for PurgeHome {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_DESCENT
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let below_uid = state.cluster().ok_or(Rejection::NoCluster)?.next_uid;
         let fleet = &self.agent.fleet;
@@ -57,10 +52,6 @@ pub struct ConfirmPurged {
 }
 
 impl Apply for ConfirmPurged {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_DESCENT
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         for (agent, below_uid) in &self.purged {

@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Desired, Lifecycle, NewHome, Replacement, ReplacementProgress, ReplacementStage},
     rejection::Rejection,
-    rules::RULES_OF_REPLACEMENTS,
     state::State,
 };
 
@@ -29,10 +28,6 @@ pub struct ReplaceHome {
 }
 
 impl Apply for ReplaceHome {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_REPLACEMENTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut agent = state.require_agent(&self.agent)?.clone();
         if agent.lifecycle == Lifecycle::Deleting {
@@ -70,10 +65,6 @@ pub struct AdvanceReplacement {
 }
 
 impl Apply for AdvanceReplacement {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_REPLACEMENTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let done = Ok(Outcome::Done(context.revision));
         let mut agent = state.require_agent(&self.agent)?.clone();

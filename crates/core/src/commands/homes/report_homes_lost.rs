@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, EventKind, Lifecycle},
     rejection::Rejection,
-    rules::RULES_OF_DESCENT,
     state::State,
 };
 
@@ -47,10 +46,6 @@ impl ReportHomesLost {
 }
 
 impl Apply for ReportHomesLost {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_DESCENT
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         if self.agents.len() > EVICTIONS_MAX {

@@ -12,7 +12,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Agent, CopyList},
     rejection::Rejection,
-    rules::RULES_OF_COPY_LISTS,
     state::State,
 };
 
@@ -68,10 +67,6 @@ impl SetCopyLists {
 }
 
 impl Apply for SetCopyLists {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_COPY_LISTS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if state.require_epoch(self.node, self.epoch)?.is_revoked {
             return Err(Rejection::StaleEpoch { node: self.node, current: self.epoch });

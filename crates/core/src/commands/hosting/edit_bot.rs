@@ -133,10 +133,6 @@ impl EditBot {
 }
 
 impl Apply for EditBot {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_HOSTING.max(self.bot.min_rules())
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let agent = self.check(state)?;
         let mut draft = state.draft(state.require_fleet(&self.agent.fleet)?);

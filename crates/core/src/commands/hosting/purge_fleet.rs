@@ -34,10 +34,6 @@ pub struct PurgeFleet {
 }
 
 impl Apply for PurgeFleet {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_BOUNDS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let fleet: &FleetName = &self.fleet;
         let below_uid: u32 = state.cluster().ok_or(Rejection::NoCluster)?.next_uid;
@@ -118,10 +114,6 @@ impl ContinuePurge {
 }
 
 impl Apply for ContinuePurge {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_BOUNDS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let fleet: &FleetName = &self.fleet;
         let mut tenancy: Tenancy = state.tenancy_or_new(fleet);
@@ -171,10 +163,6 @@ pub struct ConfirmFleetPurged {
 }
 
 impl Apply for ConfirmFleetPurged {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_BOUNDS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_epoch(self.node, self.epoch)?;
         let mut tenancy: Tenancy = state.tenancy_or_new(&self.fleet);

@@ -15,7 +15,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{ErasedGuest, Tenancy},
     rejection::Rejection,
-    rules::RULES_OF_ERASURES,
     state::State,
 };
 
@@ -31,10 +30,6 @@ pub struct RecordErasure {
 }
 
 impl Apply for RecordErasure {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_ERASURES
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let AgentId { fleet, agent: bot } = &self.agent;
         let mut tenancy: Tenancy = state.tenancy_or_new(fleet);

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Usage,
     rejection::Rejection,
-    rules::{RULES_OF_BILLS, RULES_OF_MODELS},
     state::State,
 };
 
@@ -23,11 +22,6 @@ pub struct RecordUsage {
 }
 
 impl Apply for RecordUsage {
-    fn min_rules(&self) -> u32 {
-        let is_basic: bool = !self.keeps_months && self.usage.iter().all(|it| *it == it.basic());
-        if is_basic { RULES_OF_MODELS } else { RULES_OF_BILLS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.keeps_months {
             // An earlier day may be part of its month already, and would count twice.

@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Grant, LoginSession, SitePart, SiteValue},
     rejection::Rejection,
-    rules::RULES_OF_DOMAINS,
     state::State,
 };
 
@@ -25,10 +24,6 @@ pub struct SetSite {
 }
 
 impl Apply for SetSite {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_DOMAINS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         state.put_site(SiteValue { part: self.part, sealed: self.sealed.clone(), revision });
@@ -48,10 +43,6 @@ pub struct SetLoginSession {
 }
 
 impl Apply for SetLoginSession {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_DOMAINS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let unknown = || Rejection::GrantUnknown(self.grant.clone());
         let known = state.grants().get(&self.grant).filter(|it| it.id == self.grant_id);

@@ -19,7 +19,6 @@ use crate::{
     commands::{AgentDraft, Apply, Context, Operation, Outcome, SetAgentDesired},
     model::{Agent, Desired, Suspension},
     rejection::{FleetRejection, Rejection},
-    rules::RULES_OF_HOSTING,
     state::State,
 };
 
@@ -39,10 +38,6 @@ fn is_to_run(agent: &Agent) -> bool {
 }
 
 impl Apply for SetSuspension {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_HOSTING
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut tenancy = state.tenancy_or_new(&self.fleet);
         if tenancy.suspension.is_none() {

@@ -16,10 +16,6 @@ pub struct SeparateFleets {
 }
 
 impl Apply for SeparateFleets {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_SEPARATION
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut cluster: Cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
         if let Some(node) = state.node_before_rules(RULES_OF_SEPARATION).filter(|_| self.is_on) {

@@ -4,7 +4,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Cluster,
     rejection::Rejection,
-    rules::{RULES_OF_CLAIMS, RULES_OF_COMPATIBILITY},
     state::State,
 };
 
@@ -32,17 +31,6 @@ pub struct SetCompatibility {
 }
 
 impl Apply for SetCompatibility {
-    fn min_rules(&self) -> u32 {
-        let later = [
-            self.updates_clear_fields,
-            self.webhooks_pass_errors,
-            self.retries_run_again,
-            self.refusals_skip_fallbacks,
-            self.trials_ignore_chats,
-        ];
-        if later.iter().any(Option::is_some) { RULES_OF_CLAIMS } else { RULES_OF_COMPATIBILITY }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut cluster: Cluster = state.cluster().ok_or(Rejection::NoCluster)?.clone();
         let stored = &mut cluster.compatibility;

@@ -24,7 +24,6 @@ use crate::{
         Settings, Shared, Wants,
     },
     rejection::Rejection,
-    rules::{RULES_OF_CHANGES, RULES_OF_JOINED_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::{Moment, State, fleet_draft::FleetDraft},
 };
 
@@ -204,15 +203,7 @@ impl ChangeFleet {
 
 impl Apply for ChangeFleet {
     fn min_rules(&self) -> u32 {
-        let is_joined = self.known.is_some() || self.agents_only;
-        let of_fleet = [
-            needed_if(is_joined, RULES_OF_JOINED_CHANGES),
-            needed_if(self.trial_ms > 0 || self.restart, RULES_OF_SEPARATE_CHANGES),
-            self.wants.min_rules(),
-            self.models.min_rules(),
-        ];
-        let of_agents = self.agents.iter().map(|agent| agent.spec.min_rules());
-        of_agents.chain(of_fleet).chain([self.shared.min_rules()]).fold(RULES_OF_CHANGES, u32::max)
+        self.models.min_rules()
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

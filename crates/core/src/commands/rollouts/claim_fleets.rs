@@ -29,7 +29,7 @@ use crate::{
     commands::{Apply, Command, Context, Operation, Outcome},
     model::{Claim, ClaimedPart, Tenancy},
     rejection::{FleetRejection, Rejection},
-    rules::{RULES_OF_CLAIMED_PARTS, RULES_OF_CLAIMS},
+    rules::RULES_OF_CLAIMED_PARTS,
     state::State,
 };
 
@@ -128,11 +128,6 @@ impl State {
 }
 
 impl Apply for ClaimFleets {
-    fn min_rules(&self) -> u32 {
-        let has_parts = self.claims.iter().any(|it| !it.parts.is_empty());
-        if has_parts { RULES_OF_CLAIMED_PARTS } else { RULES_OF_CLAIMS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut groups = self.claims.iter().map(|it| state.claim(&it.fleet).group);
         // The revision would not do, because the commands of one entry share it.

@@ -5,7 +5,6 @@ use fleet_types::{FleetName, SecretName};
 use crate::{
     commands::{Apply, Context, Outcome, replay::single_change},
     rejection::Rejection,
-    rules::RULES_OF_SECRETS,
     state::State,
 };
 
@@ -19,10 +18,6 @@ pub struct DeleteSecret {
 }
 
 impl Apply for DeleteSecret {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_SECRETS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let (fleet, name) = (self.fleet.clone(), self.name.clone());
         if state.secret(&fleet, &name).is_none() {

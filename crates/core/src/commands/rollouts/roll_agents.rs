@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome, agents::evict_agents, replay::single_change},
     model::{Cause, ChangeState, Cost, EventKind},
     rejection::Rejection,
-    rules::{RULES_OF_CHANGES, RULES_OF_LIVE_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::{
         Moment, State,
         fleet_draft::{Definition, EARLIER_CHANGE, FleetDraft},
@@ -94,14 +93,6 @@ impl FleetDraft<'_> {
 }
 
 impl Apply for RollAgents {
-    fn min_rules(&self) -> u32 {
-        let has_live = self.agents.iter().any(|agent| agent.cost == Cost::Live);
-        let is_numbered = self.agents.iter().any(|agent| agent.change > 0 || agent.skips_trial);
-        RULES_OF_CHANGES
-            .max(needed_if(has_live, RULES_OF_LIVE_CHANGES))
-            .max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let now = context.now();
         for agents in self.agents.chunk_by(|one, next| one.agent.fleet == next.agent.fleet) {

@@ -15,7 +15,7 @@ use crate::{
     },
     model::Secret,
     rejection::Rejection,
-    rules::{RULES_OF_AGENT_SECRETS, RULES_OF_SECRETS, RULES_OF_SEPARATE_CHANGES, needed_if},
+    rules::RULES_OF_AGENT_SECRETS,
     state::{State, fleet_draft::FleetDraft},
 };
 
@@ -99,11 +99,6 @@ impl SetSecret {
 }
 
 impl Apply for SetSecret {
-    fn min_rules(&self) -> u32 {
-        let is_numbered = self.is_stored || self.trial_ms > 0 || self.at_once > 0;
-        RULES_OF_SECRETS.max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         self.check(state, context.rules)?;
         if single_change::applies(state, &self.fleet, context) {

@@ -11,7 +11,6 @@ use crate::{
     },
     model::{Agent, AgentSpec, Cause, ChangeState, EventKind, Fleet, Parts, Rollout},
     rejection::Rejection,
-    rules::{RULES_OF_CHANGES, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::{
         Moment, State,
         fleet_draft::{EARLIER_CHANGE, FleetDraft},
@@ -80,12 +79,6 @@ impl SteerChange {
 }
 
 impl Apply for SteerChange {
-    fn min_rules(&self) -> u32 {
-        // Older rules ignore `goes_on`, so their voters need not read that field.
-        let is_numbered = self.number > 0 || self.has_failed;
-        RULES_OF_CHANGES.max(needed_if(is_numbered, RULES_OF_SEPARATE_CHANGES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if single_change::applies(state, &self.fleet, context) {
             return single_change::steer_change(self, state, context);

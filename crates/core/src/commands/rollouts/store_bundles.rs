@@ -9,7 +9,6 @@ use crate::{
     commands::{Apply, Context, Outcome, hosting::shares},
     model::Bundle,
     rejection::Rejection,
-    rules::{RULES_OF_BUNDLES, RULES_OF_COMPRESSED_FILES},
     state::State,
 };
 
@@ -21,11 +20,6 @@ pub struct StoreBundles {
 }
 
 impl Apply for StoreBundles {
-    fn min_rules(&self) -> u32 {
-        let is_compressed = self.bundles.iter().any(|it| it.compressed.is_some());
-        if is_compressed { RULES_OF_COMPRESSED_FILES } else { RULES_OF_BUNDLES }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let unused = state.unused_bundles(context.at);
         let is_kept = |it: &&Bundle| !unused.contains(&(it.fleet.clone(), it.digest.clone()));

@@ -24,7 +24,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Approval, Task, TaskReason, TaskState, TaskTerms, TextKey, Told},
     rejection::{Rejection, TaskRejection},
-    rules::RULES_OF_APPROVALS,
     state::State,
 };
 
@@ -66,10 +65,6 @@ pub struct DecideTasks {
 }
 
 impl Apply for DecideTasks {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_APPROVALS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let at: Timestamp = context.at;
         let (held, others): (Vec<Task>, Vec<Task>) = state
@@ -125,10 +120,6 @@ pub struct AdvanceCall {
 }
 
 impl Apply for AdvanceCall {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_APPROVALS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let at: Timestamp = context.at;
         let task: Option<&Task> = state.task(self.task).filter(|task| {
@@ -168,10 +159,6 @@ pub struct WithdrawCalls {
 }
 
 impl Apply for WithdrawCalls {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_APPROVALS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let calls: Vec<Task> =
             self.guests.iter().flat_map(|guest| state.calls_for(*guest)).cloned().collect();

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Task, Told},
     rejection::Rejection,
-    rules::RULES_OF_SUPPORT,
     state::State,
 };
 
@@ -22,10 +21,6 @@ pub struct EndTelling {
 }
 
 impl Apply for EndTelling {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_SUPPORT
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if let Some(task) = state.task(self.task).filter(|it| it.is_untold()) {
             let told = Some(Box::new(self.told.clone()));

@@ -8,7 +8,6 @@ use crate::{
     commands::{Apply, Context, Outcome, SubmitTasks, hosting::shares},
     model::{Schedule, ScheduleKey, ScheduleTerms, Task},
     rejection::{Rejection, TaskRejection},
-    rules::{RULES_OF_CORRECTED_TIMES, RULES_OF_TASKS, needed_if},
     state::State,
 };
 
@@ -26,10 +25,6 @@ pub struct SetSchedule {
 }
 
 impl Apply for SetSchedule {
-    fn min_rules(&self) -> u32 {
-        self.terms.min_rules()
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let fleet = &self.terms.recipient.fleet;
         if !state.fleets().contains_key(fleet) {
@@ -77,10 +72,6 @@ pub struct PauseSchedule {
 }
 
 impl Apply for PauseSchedule {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let old = state.require_schedule(&self.schedule)?;
         let next = self.next.map(|next| old.next.unwrap_or(next));
@@ -97,10 +88,6 @@ pub struct DeleteSchedule {
 }
 
 impl Apply for DeleteSchedule {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_schedule(&self.schedule)?;
         state.remove_schedule(&self.schedule);
@@ -127,13 +114,6 @@ pub struct FireSchedule {
 }
 
 impl Apply for FireSchedule {
-    fn min_rules(&self) -> u32 {
-        self.submit
-            .as_ref()
-            .map_or(RULES_OF_TASKS, Apply::min_rules)
-            .max(needed_if(self.due == Timestamp(0), RULES_OF_CORRECTED_TIMES))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut schedule = state.require_schedule(&self.schedule)?.clone();
         if schedule.revision != self.revision {

@@ -13,7 +13,7 @@ use crate::{
         Agent, Attempt, AttemptEnd, Task, TaskArchive, TaskReason, TaskState, TextKey, TokenCounts,
     },
     rejection::{Rejection, TaskRejection},
-    rules::{RULES_OF_QUEUES, RULES_OF_TASKS},
+    rules::RULES_OF_QUEUES,
     state::State,
 };
 
@@ -33,13 +33,6 @@ pub struct StartAttempt {
 }
 
 impl Apply for StartAttempt {
-    fn min_rules(&self) -> u32 {
-        if self.pid == 0 {
-            return crate::rules::RULES_OF_RESTING;
-        }
-        if self.member.is_some() || self.is_probe { RULES_OF_QUEUES } else { RULES_OF_TASKS }
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let changed = || TaskRejection::Changed(self.task);
         let task = state.task(self.task).filter(|task| {
@@ -102,16 +95,6 @@ pub struct EndAttempt {
 }
 
 impl Apply for EndAttempt {
-    fn min_rules(&self) -> u32 {
-        if self.result.is_some() || self.end == AttemptEnd::FilesMissing {
-            return crate::rules::RULES_OF_TASK_FILES;
-        }
-        if self.usage.is_some() {
-            return crate::rules::RULES_OF_TASK_DETAILS;
-        }
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let task = state.task(self.task).filter(|task| {
             task.state == TaskState::Running
@@ -154,10 +137,6 @@ pub struct CancelTasks {
 }
 
 impl Apply for CancelTasks {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         for task in state.require_tasks(&self.fleet, self.id)? {
             // The first decision wins. A call is never part of a batch, so nothing has changed yet.
@@ -180,10 +159,6 @@ pub struct RetryTasks {
 }
 
 impl Apply for RetryTasks {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let Self { fleet, id } = self;
         let mut tasks = state.require_tasks(fleet, *id)?;
@@ -237,10 +212,6 @@ impl Apply for RetryTasks {
 pub struct SweepTasks;
 
 impl Apply for SweepTasks {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let overdue = state.overdue_finishers(context.at).take(state.allowance());
         let overdue: Vec<AgentId> = overdue.cloned().collect();

@@ -177,31 +177,6 @@ impl SubmitTasks {
 }
 
 impl Apply for SubmitTasks {
-    fn min_rules(&self) -> u32 {
-        if self.terms.needs_approval || self.terms.call_for.is_some() {
-            return crate::rules::RULES_OF_APPROVALS;
-        }
-        if self.terms.is_released {
-            return crate::rules::RULES_OF_SHRINKING;
-        }
-        if self.terms.tell.is_some() {
-            return crate::rules::RULES_OF_SUPPORT;
-        }
-        if self.terms.states_default_failures {
-            return crate::rules::RULES_OF_COMPATIBILITY;
-        }
-        if self.terms.group.is_some() || self.terms.priority != 0 || !self.idle_callers.is_empty() {
-            return crate::rules::RULES_OF_QUEUES;
-        }
-        if self.terms.inputs.is_some() || self.terms.clean_workspace || self.terms.keep_ms > 0 {
-            return crate::rules::RULES_OF_TASK_FILES;
-        }
-        if !self.terms.title.is_empty() || self.terms.question.is_some() {
-            return crate::rules::RULES_OF_TASK_DETAILS;
-        }
-        RULES_OF_TASKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let known: Option<&Task> = state.tasks_named(self.id.submission()).next();
         if let Some(known) = known {

@@ -11,7 +11,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Webhook, WebhookFailures, WebhookFate},
     rejection::Rejection,
-    rules::{RULES_OF_SENDERS, RULES_OF_WEBHOOKS, needed_if},
     state::State,
 };
 
@@ -31,10 +30,6 @@ pub struct StoreWebhook {
 }
 
 impl Apply for StoreWebhook {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_WEBHOOKS.max(needed_if(self.sender.is_some(), RULES_OF_SENDERS))
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.require_agent(&self.agent)?;
         state.check_sender_room(&self.agent, self.sender, self.sealed.len())?;
@@ -63,10 +58,6 @@ pub struct RemoveWebhook {
 }
 
 impl Apply for RemoveWebhook {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_WEBHOOKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if state.remove_webhook(&self.agent, self.serial).is_some()
             && state.agent(&self.agent).is_some()
@@ -95,10 +86,6 @@ pub struct CountWebhooks {
 }
 
 impl Apply for CountWebhooks {
-    fn min_rules(&self) -> u32 {
-        RULES_OF_WEBHOOKS
-    }
-
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         for (id, new) in &self.agents {
             if state.agent(id).is_none() {

@@ -10,12 +10,7 @@ use fleet_types::{
 
 use crate::{
     model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants},
-    rules::{
-        RULES_OF_AGENT_SECRETS, RULES_OF_ALLOWED_HOSTS, RULES_OF_BUNDLES, RULES_OF_IDLING,
-        RULES_OF_MODELS, RULES_OF_NETWORKS, RULES_OF_PUBLIC_PATHS, RULES_OF_PUBLIC_SOCKETS,
-        RULES_OF_RESTING, RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SENDERS, RULES_OF_SEPARATION,
-        RULES_OF_SETUP, RULES_OF_TASKS, RULES_OF_WEBHOOKS, needed_if,
-    },
+    rules::RULES_OF_RESTING,
 };
 
 /// Specification of an agent, as its owner stated it.
@@ -192,62 +187,6 @@ impl AgentSpec {
             resting => resting.min(requests.memory_bytes),
         };
         Resources { resting_memory_bytes, ..requests }
-    }
-
-    /// Returns the oldest rules version whose voters can read all of this specification.
-    pub fn min_rules(&self) -> u32 {
-        // Name every field, because an old voter would silently drop a new one.
-        let Self {
-            runtime: _,
-            config: _,
-            command: _,
-            environment: _,
-            secret_environment,
-            secrets,
-            files,
-            shared,
-            public_paths,
-            stored_paths,
-            limit_senders,
-            public_sockets,
-            open_ports,
-            ports: _,
-            labels: _,
-            limits: _,
-            class: _,
-            priority: _,
-            wants,
-            model,
-            tokens_per_day,
-            quota,
-            network,
-            allowed_hosts,
-            idle,
-            idle_after_seconds: _,
-            description,
-            bot,
-            setup,
-        } = self;
-        wants
-            .min_rules()
-            .max(needed_if(!secret_environment.is_empty(), RULES_OF_SECRET_ENVIRONMENT))
-            .max(needed_if(!secrets.is_empty(), RULES_OF_AGENT_SECRETS))
-            .max(needed_if(!files.is_empty(), RULES_OF_BUNDLES))
-            .max(shared.min_rules())
-            .max(needed_if(!model.is_empty() || *tokens_per_day > 0, RULES_OF_MODELS))
-            .max(quota.min_rules())
-            .max(needed_if(*network != Network::All, RULES_OF_NETWORKS))
-            .max(needed_if(allowed_hosts.is_some(), RULES_OF_ALLOWED_HOSTS))
-            .max(needed_if(idle.is_some(), RULES_OF_IDLING))
-            .max(needed_if(self.uses_resting(), RULES_OF_RESTING))
-            .max(needed_if(!description.is_empty(), RULES_OF_TASKS))
-            .max(needed_if(!public_paths.is_empty(), RULES_OF_PUBLIC_PATHS))
-            .max(needed_if(!stored_paths.is_empty(), RULES_OF_WEBHOOKS))
-            .max(needed_if(*limit_senders, RULES_OF_SENDERS))
-            .max(needed_if(!public_sockets.is_empty(), RULES_OF_PUBLIC_SOCKETS))
-            .max(needed_if(!open_ports.is_empty(), RULES_OF_SEPARATION))
-            .max(bot.as_ref().map_or(0, |bot| bot.min_rules()))
-            .max(needed_if(setup.is_some(), RULES_OF_SETUP))
     }
 }
 

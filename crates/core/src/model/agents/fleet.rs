@@ -6,10 +6,7 @@ use fleet_types::{
     ExactVersion, FleetName, Labels, Resources, Revision, SecretName, Timestamp, Version,
 };
 
-use crate::{
-    model::{AgentSpec, Change, FleetDefinition, HomePolicy, Models, Rollouts, Shared},
-    rules::{RULES_OF_HOME_COPIES, RULES_OF_IDLING, RULES_OF_VERSIONS, needed_if},
-};
+use crate::model::{AgentSpec, Change, FleetDefinition, HomePolicy, Models, Rollouts, Shared};
 
 /// A named set of agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,24 +98,6 @@ pub struct Wants {
 }
 
 impl Wants {
-    /// Returns the oldest rules version whose voters can read all of these wishes.
-    pub fn min_rules(&self) -> u32 {
-        // Name every field, because an old voter would silently drop a new one.
-        let Self {
-            requests,
-            node_labels: _,
-            runtime_version: _,
-            version,
-            distinct_nodes: _,
-            spread_by: _,
-            home,
-        } = self;
-        let of_home = needed_if(*home != HomePolicy::default(), RULES_OF_HOME_COPIES);
-        of_home
-            .max(needed_if(version.is_some(), RULES_OF_VERSIONS))
-            .max(needed_if(requests.resting_memory_bytes > 0, RULES_OF_IDLING))
-    }
-
     /// Fills the wishes that are not stated from `others`.
     ///
     /// An agent that requires one value of a label is not spread by that label, even if its fleet

@@ -9,10 +9,7 @@ use fleet_types::{
     AgentId, Epoch, Generation, NodeId, Revision, StateNumber, Timestamp, limits::HOME_AGE_MAX_S,
 };
 
-use crate::{
-    model::PendingReason,
-    rules::{RULES_OF_COPY_LISTS, RULES_OF_HOME_COPIES, RULES_OF_OUTCOMES, needed_if},
-};
+use crate::model::PendingReason;
 
 /// Decides with which HOME an agent starts on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,14 +138,4 @@ pub struct HomePlan {
     pub waiting: BTreeMap<AgentId, PendingReason>,
     /// Agents that get a node, and may continue without writes that they have acknowledged.
     pub losses: BTreeSet<AgentId>,
-}
-
-impl HomePlan {
-    /// Returns the oldest rules version whose voters can read this plan.
-    pub(crate) fn min_rules(&self) -> u32 {
-        let has_numbers = self.sources.values().any(|it| it.number != StateNumber::default());
-        needed_if(*self != Self::default(), RULES_OF_HOME_COPIES)
-            .max(needed_if(!self.losses.is_empty(), RULES_OF_OUTCOMES))
-            .max(needed_if(has_numbers, RULES_OF_COPY_LISTS))
-    }
 }

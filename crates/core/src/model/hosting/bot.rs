@@ -4,13 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{RouteName, SecretName};
 
-use crate::{
-    model::AgentSpec,
-    rules::{
-        RULES_OF_BOTS, RULES_OF_EMBEDDINGS, RULES_OF_GUESTS, RULES_OF_RESTING, RULES_OF_SUPPORT,
-        RULES_OF_WEB_CHATS,
-    },
-};
+use crate::model::AgentSpec;
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -141,47 +135,6 @@ impl Bot {
     pub fn is_called_by_cluster(&self) -> bool {
         let has_webhook = |it: &BotChannel| !it.webhook.is_empty() || it.app_secret.is_some();
         self.channels.iter().all(|(name, channel)| name == "web" || has_webhook(channel))
-    }
-
-    /// Returns the first version of the rules that stores these settings.
-    pub fn min_rules(&self) -> u32 {
-        if self.channels.iter().any(|(_, it)| !it.webhook.is_empty()) {
-            return RULES_OF_RESTING;
-        }
-        if self.channels.iter().any(|(_, it)| !it.number.is_empty() || !it.tenant.is_empty()) {
-            return crate::rules::RULES_OF_SMS;
-        }
-        if self.tools.iter().any(|(_, it)| !it.confirm.is_empty()) {
-            return crate::rules::RULES_OF_APPROVALS;
-        }
-        if self.link_guests {
-            return crate::rules::RULES_OF_LINKED_GUESTS;
-        }
-        if !self.embeddings.is_empty() {
-            return RULES_OF_EMBEDDINGS;
-        }
-        if self.channels.iter().any(|(_, it)| {
-            it.forget_after_s > 0
-                || [&it.title, &it.color, &it.greeting].iter().any(|it| !it.is_empty())
-        }) {
-            return RULES_OF_WEB_CHATS;
-        }
-        let is_new = |(name, it): &(String, BotChannel)| {
-            name == "web"
-                || it.app_secret.is_some()
-                || it.verify_token.is_some()
-                || !it.origins.is_empty()
-        };
-        if self.channels.iter().any(is_new)
-            || self.has_node_tools()
-            || !self.notice.is_empty()
-            || !self.tests.is_empty()
-        {
-            return RULES_OF_SUPPORT;
-        }
-        let is_older =
-            self.time_zone.is_empty() && self.history_tokens == 0 && self.transcription.is_empty();
-        if is_older { RULES_OF_BOTS } else { RULES_OF_GUESTS }
     }
 
     /// Returns whether `other` differs at most in persona, skills and tests, which a gateway does

@@ -6,11 +6,7 @@ use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
 use crate::{
     model::{AgentDefaults, AgentSpec, Bounds, Prices, Quota, RouteOptions},
-    rules::{
-        RULES_OF_ALLOWED_HOSTS, RULES_OF_BILLS, RULES_OF_BOUNDS, RULES_OF_CHAT_REPEATS,
-        RULES_OF_CLAIMS, RULES_OF_GUESTS, RULES_OF_HOSTING, RULES_OF_MODELS, RULES_OF_PLAIN_ROUTES,
-        RULES_OF_ROUTE_OPTIONS, RULES_OF_TASKS, RULES_OF_TCP_ROUTES, needed_if,
-    },
+    rules::{RULES_OF_SETTINGS_AS_KEYS, needed_if},
 };
 
 /// The format of the calls to a provider.
@@ -96,25 +92,8 @@ pub struct Models {
 impl Models {
     /// Returns the oldest rules version whose voters can read these settings.
     pub fn min_rules(&self) -> u32 {
-        needed_if(*self != Self::default(), RULES_OF_MODELS)
-            .max(self.quota.min_rules())
-            .max(needed_if(self.bounds.is_some(), RULES_OF_BOUNDS))
-            .max(needed_if(self.bounds.as_ref().is_some_and(|it| it.shares > 0), RULES_OF_CLAIMS))
-            .max(needed_if(self.defaults != AgentDefaults::default(), RULES_OF_BOUNDS))
-            .max(needed_if(self.names_hosts(), RULES_OF_ALLOWED_HOSTS))
-            .max(needed_if(!self.prices.0.is_empty(), RULES_OF_BILLS))
-            .max(needed_if(self.has_route_options(), RULES_OF_ROUTE_OPTIONS))
-            .max(needed_if(self.names_providers(), RULES_OF_GUESTS))
-            .max(needed_if(self.plain_routes().next().is_some(), RULES_OF_PLAIN_ROUTES))
-            .max(needed_if(self.has_tcp_or_idempotent_route(), RULES_OF_TCP_ROUTES))
-            .max(needed_if(!self.callers.is_empty(), RULES_OF_TASKS))
-            .max(needed_if(self.repeats_chats.is_some(), RULES_OF_CHAT_REPEATS))
-            .max(needed_if(!self.currency.is_empty() || !self.contact.is_empty(), RULES_OF_HOSTING))
-            .max(needed_if(self.trials_ignore_chats, crate::rules::RULES_OF_SETTINGS_AS_KEYS))
-            .max(needed_if(
-                self.routes.values().any(|route| route.options.refusals_skip_fallbacks),
-                crate::rules::RULES_OF_SETTINGS_AS_KEYS,
-            ))
+        let skips_fallbacks = self.routes.values().any(|it| it.options.refusals_skip_fallbacks);
+        needed_if(self.trials_ignore_chats || skips_fallbacks, RULES_OF_SETTINGS_AS_KEYS)
     }
 
     /// Returns whether a route states its provider.

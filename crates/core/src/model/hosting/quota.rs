@@ -2,10 +2,7 @@
 
 use fleet_types::Money;
 
-use crate::{
-    model::{AgentSpec, Models, TokenCounts},
-    rules::{RULES_OF_BILLS, needed_if},
-};
+use crate::model::{AgentSpec, Models, TokenCounts};
 
 /// Limits for calls to models, in addition to `tokens_per_day`. The value 0 stands for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,11 +18,6 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Returns the oldest rules version whose nodes know these limits.
-    pub fn min_rules(&self) -> u32 {
-        needed_if(*self != Self::default(), RULES_OF_BILLS)
-    }
-
     /// Returns whether a budget is stated in money.
     pub fn limits_cost(&self) -> bool {
         self.cost_per_day.0 > 0 || self.cost_per_month.0 > 0

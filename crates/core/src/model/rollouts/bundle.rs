@@ -13,8 +13,6 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
 use fleet_types::{FleetName, Timestamp};
 
-use crate::rules::{RULES_OF_BUNDLES, needed_if};
-
 /// A file for the HOME of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BundleFile {
@@ -67,11 +65,4 @@ pub struct Shared {
     pub files: String,
     /// Bundle with environment variables.
     pub environment: String,
-}
-
-impl Shared {
-    /// Returns the oldest rules version whose voters can read these digests.
-    pub fn min_rules(&self) -> u32 {
-        needed_if(*self != Self::default(), RULES_OF_BUNDLES)
-    }
 }

@@ -8,10 +8,7 @@ use fleet_types::{
     FleetName, Group, Revision, ScheduleName, TaskId, Timestamp, limits::TASK_SECONDS_MAX,
 };
 
-use crate::{
-    model::{TaskTerms, Tell},
-    rules::{RULES_OF_SCHEDULE_LIMITS, RULES_OF_SUPPORT, RULES_OF_TASKS},
-};
+use crate::model::{TaskTerms, Tell};
 
 /// Identifies a schedule.
 pub type ScheduleKey = (FleetName, ScheduleName);
@@ -42,15 +39,6 @@ pub struct ScheduleTerms {
 }
 
 impl ScheduleTerms {
-    /// Returns the first version of the apply rules that stores these terms.
-    pub fn min_rules(&self) -> u32 {
-        if self.tell.is_some() {
-            return RULES_OF_SUPPORT;
-        }
-        let has_limits: bool = self.failures_max.is_some() || self.attempt_ms.is_some();
-        if has_limits { RULES_OF_SCHEDULE_LIMITS } else { RULES_OF_TASKS }
-    }
-
     /// Returns the terms of each task of the schedule `name`.
     pub fn of_task(&self, name: &ScheduleName) -> TaskTerms {
         let usual: TaskTerms = TaskTerms::new(format!("schedule:{name}"));

@@ -19,7 +19,6 @@ use crate::{
     model::{
         Agent, ConditionKind, Desired, Evidence, HomeMode, Lifecycle, MoveRule, Node, NodeStatus,
     },
-    rules::RULES_OF_COPY_LISTS,
     scheduler::{
         by_priority,
         failover::{KnownAt, continue_elsewhere},
@@ -224,9 +223,6 @@ fn check_fence(
     }
     if !is_failover_allowed(state, 1 + facts.silent.iter().filter(|id| **id != node.id).count()) {
         return Err(Hindrance::FailoverPaused);
-    }
-    if !node.keeps_lists() || state.rules() < RULES_OF_COPY_LISTS {
-        return Err(Hindrance::Unconfirmed);
     }
     let known = KnownAt { homes: facts.homes, left: facts.lease_end };
     let evidence = Evidence::LeaseExpired { waited_ms: 0 };

@@ -24,7 +24,6 @@ use self::pools::Growth;
 use crate::{
     commands::StartAttempt,
     model::{Agent, Streak, Task, TaskReason, TaskState},
-    rules::RULES_OF_QUEUES,
     state::{
         State,
         tasks::{Entry, Obstacle},
@@ -110,7 +109,6 @@ impl Taker<'_> {
 /// One decision about all queues.
 struct Round<'a> {
     state: &'a State,
-    rules: u32,
     now: Timestamp,
     /// The tasks that have an agent, although the state may show them as waiting.
     taken: BTreeSet<TaskId>,
@@ -219,7 +217,7 @@ impl<'a> Round<'a> {
     }
 
     fn is_probe(&mut self, agent: &'a Agent, task: &Task) -> bool {
-        if task.failures == 0 || task.terms.are_failures_stated() || self.rules < RULES_OF_QUEUES {
+        if task.failures == 0 || task.terms.are_failures_stated() {
             return false;
         }
         let count = || pauses::count_stalled(self.state, &agent.id.fleet, self.now);
@@ -312,13 +310,12 @@ impl<'a> Round<'a> {
 /// member that has the session of a task, after the deletion of the task's own member.
 pub fn find_work(
     state: &State,
-    rules: u32,
     now: Timestamp,
     starting: BTreeSet<TaskId>,
     mut availability: impl FnMut(&Agent) -> Availability,
     heir_of: impl Fn(&Task) -> Option<AgentName>,
 ) -> Vec<(AgentId, StartAttempt)> {
-    let mut round: Round = Round { state, rules, now, taken: starting, stalled: BTreeMap::new() };
+    let mut round: Round = Round { state, now, taken: starting, stalled: BTreeMap::new() };
     let agents = state.agents_with_tasks().filter_map(|id| state.agent(id));
     let mut takers: Vec<Taker> =
         agents.filter_map(|it| round.taker(it, &mut availability)).collect();
