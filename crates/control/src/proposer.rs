@@ -125,7 +125,7 @@ pub fn not_leader(leader: Option<NodeId>) -> Status {
 }
 
 /// Returns the status for a call that a voter with an older build could not read.
-pub fn voter_too_old() -> Status {
+fn voter_too_old() -> Status {
     let message = "a voter runs an older version; upgrade all voters first";
     status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, &[])
 }

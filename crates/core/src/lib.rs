@@ -75,12 +75,7 @@ pub use model::{
     RequestRecord, Role, RoleCause, Schedulable, Secret, SecretValue, Wants, accepts_agents,
 };
 pub use rejection::{FleetRejection, Kind, Rejection, TaskRejection};
-pub use rules::{
-    RULES, RULES_OF_ADDRESSES, RULES_OF_BACKUPS, RULES_OF_CHANGES, RULES_OF_DESCENT,
-    RULES_OF_FIRST_RELEASE, RULES_OF_HOME_COPIES, RULES_OF_JOINED_CHANGES, RULES_OF_LIVE_BOTS,
-    RULES_OF_LIVE_CHANGES, RULES_OF_PUBLIC_PATHS, RULES_OF_SECRET_CHANGES,
-    RULES_OF_SECRET_ENVIRONMENT, RULES_OF_SECRETS, RULES_OF_TOGETHER, RULES_OF_VERSIONS,
-};
+pub use rules::{RULES, RULES_OF_FIRST_RELEASE};
 pub use state::{
     State,
     audit::{Violation, audit},

@@ -105,7 +105,7 @@ impl SharedState {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use fleet_core::{
@@ -120,6 +120,10 @@ mod tests {
 
     /// Returns a state whose only node has the number 1, the given role and the previous rules.
     fn state_with_old_node(role: Role) -> State {
+        state_with_node(role, RULES - 1)
+    }
+
+    pub(crate) fn state_with_node(role: Role, rules: u32) -> State {
         let init = InitCluster {
             cluster: "0123456789abcdef".parse().unwrap(),
             profile: LeaseProfile::Default,
@@ -140,7 +144,7 @@ mod tests {
             boot: "b".into(),
             degraded: Vec::new(),
             unfit: Vec::new(),
-            rules: RULES - 1,
+            rules,
         };
         let register = RegisterNode { node: NodeId(1), storage: "s1".into(), held: None, report };
         let mut state = State::default();

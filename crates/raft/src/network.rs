@@ -531,6 +531,22 @@ mod tests {
         AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None }
     }
 
+    #[tokio::test]
+    async fn a_vote_counts_only_if_no_voter_before_the_oldest_peer_may_have_given_it() {
+        let cold_upgrade = (OLDEST_PEER - 1, fleet_core::RULES, true);
+        let rolling_upgrade = (OLDEST_PEER, 0, true);
+        for (reported, stated, counts) in
+            [cold_upgrade, rolling_upgrade, (OLDEST_PEER - 1, 0, false)]
+        {
+            let mut network = network(Endpoint::from_static("http://127.0.0.1:1"));
+            let state = crate::applied::tests::state_with_node(fleet_core::Role::Voter, reported);
+            network.applied.write(|applied| applied.state = state);
+            let peer = network.new_client(2, &Address::default()).await;
+            let answer = wire::RequestVoteResponse { rules: stated, ..Default::default() };
+            assert_eq!(peer.check_release(&answer).is_ok(), counts, "{reported}, {stated}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_heartbeat_without_an_answer_ends_in_time() {
         let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

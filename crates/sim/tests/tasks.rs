@@ -164,8 +164,7 @@ fn a_decision_skips_the_tasks_that_are_starting() {
     let mut world = World::new(2);
     let tasks = submit(&mut world, GROUP, 2, Work::Takes(1));
     let starting = BTreeSet::from([tasks[0]]);
-    let work =
-        find_work(&world.state, RULES, world.now, starting, |_| Availability::Free(1), |_| None);
+    let work = find_work(&world.state, world.now, starting, |_| Availability::Free(1), |_| None);
     assert_eq!(work.iter().map(|(_, start)| start.task).collect::<Vec<_>>(), [tasks[1]]);
 }
 
@@ -205,12 +204,11 @@ fn interleaved_chains_offer_their_first_links_and_hide_no_later_task() {
     }
     tasks.truncate(3);
     tasks.extend(submit(&mut world, GROUP, 1, Work::Takes(1)));
-    let work =
-        find_work(&world.state, RULES, world.now, [].into(), |_| Availability::Free(1), |_| None);
+    let work = find_work(&world.state, world.now, [].into(), |_| Availability::Free(1), |_| None);
     assert_eq!(work.iter().map(|(_, start)| start.task).collect::<Vec<_>>(), tasks);
 }
 
-/// A voter of the release with rules 9 must get the same records from these entries.
+/// A voter that replays the log of release 0.3.0 must get the same records from these entries.
 #[test]
 fn attempts_under_rules_9_write_no_newer_field() {
     use AttemptEnd::{Failed, NodeLost, ProcessGone, Stopped};
@@ -222,7 +220,7 @@ fn attempts_under_rules_9_write_no_newer_field() {
         [(Failed, 1, 2_000), (NodeLost, 1, 8_000), (Stopped, 2, 32_000), (ProcessGone, 3, 128_000)];
     for (index, (end, agent_failures, pause_ms)) in (1 << 20..).zip(ends) {
         let (_, start) =
-            find_work(&state, 9, at, [].into(), |_| Availability::Free(1), |_| None).remove(0);
+            find_work(&state, at, [].into(), |_| Availability::Free(1), |_| None).remove(0);
         let end = EndAttempt {
             task,
             revision: Revision(index),

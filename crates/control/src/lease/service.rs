@@ -140,7 +140,10 @@ impl LeaseService for Service {
         let hold_now = || {
             raft.read(|state| {
                 let node = state.nodes().get(&node)?;
-                let active = node.epoch == epoch && node.status == NodeStatus::Active;
+                // An older node would ignore parts of its assignments. It learns the reason when it
+                // registers again.
+                let active =
+                    node.epoch == epoch && node.status == NodeStatus::Active && !node.is_too_old();
                 active.then(|| (node.hold.filter(|hold| !hold.ending), node.is_revoked))
             })
         };

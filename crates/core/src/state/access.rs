@@ -24,11 +24,6 @@ impl State {
         self.cluster()?.certificates_ended
     }
 
-    /// Returns whether nodes keep the listeners of each fleet from the agents of other fleets.
-    pub fn separates_fleets(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.separates_fleets)
-    }
-
     /// Returns a node that knows only rules before `first`, if there is one. Workers count, too.
     pub fn node_before_rules(&self, first: u32) -> Option<NodeId> {
         let mut nodes = self.nodes().values();

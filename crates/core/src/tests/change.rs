@@ -4,6 +4,7 @@ use fleet_types::{AgentId, Labels, Revision};
 
 use super::fixed_hosts::{FixedHosts, next_commands, steer_latest};
 use crate::{
+    rules::RULES_OF_JOINED_CHANGES,
     scheduler::change::{Report, effects},
     tests::fixtures::{PLAIN, asking, command, create, fleet, with_nodes},
     *,

@@ -9,6 +9,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use fleet_client::{Identity, cause, connect_with_small_packets};
+use fleet_core::rules::OLDEST_PEER_RELEASE;
 use fleet_proto::{
     error::reason,
     lease::{
@@ -321,6 +322,7 @@ impl Renewal {
         let mut tried: Vec<String> = Vec::new();
         while let Some((member, answer)) = calls.next().await {
             match answer {
+                Ok((_, grant)) if !grant.has_lists => return Answer::Silence(older_cluster()),
                 Ok((node, grant)) => {
                     return Answer::Granted { voter: (node, member.lease_address.clone()), grant };
                 }
@@ -333,6 +335,14 @@ impl Renewal {
         }
         Answer::Silence(tried.join("; "))
     }
+}
+
+/// Explains why this node takes no lease from a leader that could not list the keepers of HOMEs.
+fn older_cluster() -> String {
+    format!(
+        "a voter runs a release before {OLDEST_PEER_RELEASE}: upgrade all nodes to \
+         {OLDEST_PEER_RELEASE} first, or stop all daemons and upgrade them together"
+    )
 }
 
 /// Returns whether the leader says that the epoch is over.

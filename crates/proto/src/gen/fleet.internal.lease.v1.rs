@@ -42,7 +42,7 @@ pub struct RenewResponse {
     /// The node subtracts its safety margin from this length.
     #[prost(uint64, tag = "3")]
     pub lease_ms: u64,
-    /// Always true. Without it, a node of release 0.7.0 would store no lists of keepers.
+    /// True if the leader writes apply rules 13 or later. A node takes no other grant.
     #[prost(bool, tag = "6")]
     pub has_lists: bool,
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use faults::run;
 use fleet_core::{
     Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, MovePolicy, MoveRule,
-    Operation, RULES, Rejection, SetMovePolicy, State, apply,
+    Operation, Rejection, SetMovePolicy, State, apply,
     commands::{EndAttempt, StartAttempt, SubmitTasks, SweepTasks},
     model::{Attempt, AttemptEnd, Task, TaskTerms},
     scheduler::tasks::{Availability, find_work, gives_up},
@@ -205,7 +205,7 @@ impl World {
         let heirs =
             |task: &Task| Some(self.state.members_of(task.group()?).last()?.id.agent.clone());
         let work: Vec<(AgentId, StartAttempt)> =
-            find_work(&self.state, RULES, self.now, BTreeSet::new(), hosts, heirs);
+            find_work(&self.state, self.now, BTreeSet::new(), hosts, heirs);
         // The running members begin first, so that the check of a start sees them at work.
         let (starts, others): (Vec<_>, Vec<_>) = work.into_iter().partition(|it| it.1.pid == 0);
         for (agent, start) in others.into_iter().chain(starts) {

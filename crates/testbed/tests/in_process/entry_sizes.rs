@@ -8,13 +8,15 @@ use fleet_core::{
         InitCluster, PurgeFleet, RecordAccess, RemoveNode, StoreWebhook, SubmitTasks, SweepTasks,
     },
     model::{Home, Models, Purge, Shared, Task, TaskReason, TaskTerms, Wants},
-    rules::RULES_OF_TASKS,
 };
 use fleet_proto::convert::storage::{decode_record, encode_record};
 use fleet_types::{
     AgentId, Labels, LeaseProfile, NodeId, Revision, TaskId, Timestamp,
     limits::{ENTRY_ALLOWANCE, ENTRY_WEIGHT_MAX, REQUESTS_REMEMBERED_MIN, REQUESTS_REMEMBERED_MS},
 };
+
+/// Version of release 0.3.0, whose entries did all their work at once.
+const RULES_WITHOUT_ALLOWANCE: u32 = 9;
 
 /// Most writes of an entry. The end of a task writes the task and its prompt.
 const WRITES_MAX: usize = 2 * ENTRY_ALLOWANCE + 20;
@@ -96,7 +98,7 @@ impl Log {
         self.writes();
         operations.into_iter().for_each(|operation| self.apply(operation, None).unwrap());
         let writes = self.writes();
-        assert!(writes <= WRITES_MAX || self.rules == RULES_OF_TASKS, "{writes} writes");
+        assert!(writes <= WRITES_MAX || self.rules == RULES_WITHOUT_ALLOWANCE, "{writes} writes");
         assert_eq!(fleet_core::audit(&self.state), []);
         writes
     }
@@ -154,7 +156,7 @@ impl Log {
     }
 
     fn as_released(&self) -> Self {
-        Self { rules: RULES_OF_TASKS, ..self.clone() }
+        Self { rules: RULES_WITHOUT_ALLOWANCE, ..self.clone() }
     }
 }
 
@@ -298,7 +300,8 @@ fn a_fleet_that_fills_the_cluster_leaves_room_for_the_schedules_of_others() {
         batch.agents = vec![id(&agent).agent; 1_000];
         log.apply(Operation::SubmitTasks(batch), None).unwrap();
     }
-    for (rules, agent, room) in [(RULES_OF_TASKS, "g/a", 0), (RULES, "f/a", 0), (RULES, "g/a", 10)]
+    for (rules, agent, room) in
+        [(RULES_WITHOUT_ALLOWANCE, "g/a", 0), (RULES, "f/a", 0), (RULES, "g/a", 10)]
     {
         log.rules = rules;
         let taken = (0..11).filter(|_| {

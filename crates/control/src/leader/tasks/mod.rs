@@ -118,8 +118,7 @@ fn claim_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttem
     let turns: &Turns = &leader.observed.turns;
     let hosts = availability(leader, state);
     let heirs = |task: &Task| heir_of(state, &leader.runtimes, task);
-    let rules: u32 = leader.raft.rules();
-    let new = find_work(state, rules, clock::cluster_now(), turns.followed_tasks(), hosts, heirs)
+    let new = find_work(state, clock::cluster_now(), turns.followed_tasks(), hosts, heirs)
         .into_iter()
         .filter(|(agent, start)| turns.begin(agent, start.task, true))
         .map(|(agent, start)| (agent, Some(start)));

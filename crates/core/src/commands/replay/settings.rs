@@ -38,7 +38,7 @@ impl State {
     /// Returns the settings that await their migration.
     ///
     /// Releases up to 0.4.0 stored no settings, so the report of the oldest voter shows them.
-    pub fn compatibility(&self) -> Compatibility {
+    pub(crate) fn compatibility(&self) -> Compatibility {
         let stored = self.cluster().map(|cluster| cluster.compatibility).unwrap_or_default();
         match self.rules() {
             ..RULES_OF_REVERSALS => Compatibility::THIRD_RELEASE.with_fourth_release(),

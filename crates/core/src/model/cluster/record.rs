@@ -27,13 +27,13 @@ pub struct Cluster {
     pub revision: Revision,
     /// Time from which on the certificates of operators are refused; none while they work.
     pub certificates_ended: Option<Timestamp>,
-    /// True if nodes keep the listeners of each fleet from the agents of other fleets.
+    /// False in a cluster that did not separate its fleets, until the migration of its settings.
     pub separates_fleets: bool,
-    /// The stored settings. Read them with `State::compatibility`.
+    /// Settings of earlier releases, which await their migration (`commands/replay/settings.rs`).
     pub compatibility: Compatibility,
 }
 
-/// Behaviours that the following release reversed. Programs may rely on either form.
+/// The settings with which releases up to 0.7.0 kept the behaviours of earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct Compatibility {

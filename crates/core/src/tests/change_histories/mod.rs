@@ -18,6 +18,7 @@ use self::{
 use crate::{
     commands::Rehearsed,
     model::Shared,
+    rules::RULES_OF_JOINED_CHANGES,
     scheduler::change::{Times, Watch, effects, next},
     tests::fixtures::{PLAIN, asking, command, fleet, with_nodes},
     *,
