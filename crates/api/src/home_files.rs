@@ -13,12 +13,9 @@ use fleet_proto::{
 };
 use fleet_types::AgentId;
 use futures::future::join_all;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::{
-    Api,
-    home::{HostOf, refused},
-};
+use super::{Api, home::HostOf};
 
 /// Most paths in a request, and most bytes of a path.
 const PATHS_MAX: usize = 1_000;

@@ -3,7 +3,7 @@
 use fleet_client::outbound::parse_roots;
 use fleet_core::{
     AgentSpec, ChangeFleet, State,
-    model::{Models, allows_model},
+    model::{ModelRoute, Models, allows_model},
     rules::RULES_OF_SETTINGS_AS_KEYS,
 };
 use fleet_proto::{
@@ -72,7 +72,7 @@ pub(super) fn check_change(state: &State, change: &ChangeFleet) -> Result<(), St
 
 /// Returns whether `new` turns `trials_ignore_chats` on, or `refusals_skip_fallbacks` of a route.
 fn turns_key_on(old: &Models, new: &Models) -> bool {
-    let skips = |route: &fleet_core::model::Route| route.options.refusals_skip_fallbacks;
+    let skips = |route: &ModelRoute| route.options.refusals_skip_fallbacks;
     new.trials_ignore_chats && !old.trials_ignore_chats
         || new.routes.iter().any(|(name, it)| skips(it) && !old.routes.get(name).is_some_and(skips))
 }

@@ -1,6 +1,6 @@
 //! The certificate and key with which a caller or a server proves its identity.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
 
 use fleet_types::{ClusterId, Host, HostPort, NodeId};
 use rustls::{

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, mem, time::Duration};
 
 use fleet_proto::{
-    error::{invalid_field, status},
+    error::invalid_field,
     v1::{
         GetTaskResultRequest, GetTaskResultResponse, ListTaskFilesRequest, SubmitTaskRequest, Task,
         TaskFile, UploadTaskFilesRequest, task::State, task_service_client::TaskServiceClient,
@@ -16,7 +16,7 @@ use fleet_types::{
     limits::{TASK_FILES_BYTES_MAX, TASK_FILES_MAX},
 };
 use sha2::{Digest, Sha256};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{Client, Link};
 

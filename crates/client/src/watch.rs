@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fleet_proto::v1::{WatchRequest, WatchResponse, watch_service_client::WatchServiceClient};
 use tokio::time::timeout;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::Client;
 

@@ -14,7 +14,7 @@ use fleet_client::{Client, Context, lookup::context_for_grant};
 use fleet_proto::v1::{
     self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
     ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
-    cluster_service_client::ClusterServiceClient, grant_service_client::GrantServiceClient,
+    grant_service_client::GrantServiceClient,
 };
 use fleet_runtime::clock;
 use tempfile::NamedTempFile;

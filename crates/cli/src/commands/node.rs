@@ -1,6 +1,6 @@
 //! The `node` commands.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;

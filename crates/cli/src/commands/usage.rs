@@ -11,7 +11,6 @@ use fleet_proto::v1::{
     usage_service_client::UsageServiceClient,
 };
 use fleet_types::{Day, Money, Month};
-use tonic::Status;
 
 use crate::{
     args::{Format, Global, seconds},

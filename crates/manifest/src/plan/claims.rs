@@ -2,12 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use fleet_proto::{
-    error::reason,
-    v1::{
-        ClaimFleetsRequest, Fleet, FleetClaim, StatedParts,
-        manifest_service_client::ManifestServiceClient,
-    },
+use fleet_proto::v1::{
+    ClaimFleetsRequest, Fleet, FleetClaim, StatedParts,
+    manifest_service_client::ManifestServiceClient,
 };
 use fleet_text::words::{last, some_of};
 use fleet_types::{
@@ -16,7 +13,7 @@ use fleet_types::{
 };
 use prost::Message as _;
 use sha2::{Digest, Sha256};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{format::Contents, session::Session};
 

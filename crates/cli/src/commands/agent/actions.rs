@@ -15,7 +15,6 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::Timestamp;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
 
 use crate::{
     args::{Format, Global, seconds},

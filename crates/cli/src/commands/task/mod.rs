@@ -37,7 +37,7 @@ use self::{
 use crate::{
     args::Global,
     client::{call, client},
-    exit::{NOT_FOUND, REFUSED, Refused},
+    exit::{NOT_FOUND, Refused},
     output::print,
 };
 

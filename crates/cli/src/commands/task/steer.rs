@@ -10,13 +10,11 @@ use fleet_proto::{
     v1::{
         CancelTaskRequest, CancelTaskResponse, CancelTasksRequest, CancelTasksResponse,
         ListTasksRequest, RetryTaskRequest, RetryTaskResponse, RetryTasksRequest,
-        RetryTasksResponse, Task, TaskFilter, TaskReport,
-        task::{Reason, State},
+        RetryTasksResponse, Task, TaskFilter, TaskReport, task::State,
         task_service_client::TaskServiceClient,
     },
 };
 use fleet_types::Group;
-use tonic::{Code, Status};
 
 use super::{
     Chosen, is_batch, list, members, named, parse_group, parse_task, show,

@@ -9,7 +9,7 @@ mod source;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::Parser;
 use fleet_client::{Client, wait::Goal};
 use fleet_manifest::words::secrets::name_plain;
