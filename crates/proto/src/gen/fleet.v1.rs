@@ -329,8 +329,7 @@ pub struct ListUsageResponse {
     /// Token for the next page; empty after the last page.
     #[prost(string, tag = "3")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// First day of the period, such as "2026-12-01". Empty from a leader of an earlier release, which
-    /// ignores `month`, `first_day` and `reprice`.
+    /// First day of the period, such as "2026-12-01".
     #[prost(string, tag = "4")]
     pub first_day: ::prost::alloc::string::String,
     /// Last day of the period, at the latest today.
@@ -4802,8 +4801,8 @@ pub struct Agent {
     /// only.
     #[prost(message, optional, tag = "270")]
     pub webhooks: ::core::option::Option<WebhookStatus>,
-    /// Whether the agent serves, and why not. Absent in the responses of calls that create agents, and
-    /// from a leader of release 0.4.0 or earlier. Output only.
+    /// Whether the agent serves, and why not. Absent in the responses of calls that create agents.
+    /// Output only.
     #[prost(message, optional, tag = "500")]
     pub condition: ::core::option::Option<AgentCondition>,
     /// The latest replacement by HomeService.ReplaceHome or UploadHome. Output only.
@@ -16831,9 +16830,6 @@ pub struct SendMessageRequest {
     #[prost(message, repeated, tag = "60")]
     pub attachments: ::prost::alloc::vec::Vec<Attachment>,
     /// The text that goes with `attachments`: at most 1 MiB.
-    ///
-    /// A node of an earlier release knows neither field, and so refuses with the reason MESSAGE_EMPTY
-    /// instead of dropping the files.
     #[prost(string, tag = "61")]
     pub caption: ::prost::alloc::string::String,
     /// If true, a long or binary reply of a command-line agent arrives in `data`. Default: false.
@@ -22145,7 +22141,7 @@ pub mod problem {
     )]
     #[repr(i32)]
     pub enum Severity {
-        /// Not set, by a server of an earlier release.
+        /// Not set.
         Unspecified = 0,
         /// A machine lacks something, but its agents run.
         Hint = 1,
