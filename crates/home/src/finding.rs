@@ -11,15 +11,16 @@ use fleet_proto::home::{Change, change};
 use rustix::fs::fstat;
 
 use crate::{
-    Skip, Source, SourceError,
+    Skip, Source, SourceError, Watcher,
     attributes::{Attributes, Kind},
     error::At,
-    index::{Files, Name},
+    index::{Files, IN_FLIGHT_NS, Name},
     left_out::Reason,
     marks::{Mark, Marks},
-    open_files::OpenFiles,
+    open_files::{Listed, Mappings, open_for_writing},
     round::{LOOK_BYTES, Reading},
     tree::{Seen, Tree, below, split},
+    unwatched::Unwatched,
     watch::Watch,
 };
 
@@ -39,8 +40,11 @@ pub(crate) struct Tracking {
     pub(crate) unsent: Marks,
     /// The events that the last pass has taken.
     pub(crate) recent: Marks,
-    pub(crate) open: OpenFiles,
-    /// True if the copy lacks only the changes that events or [`Tracking::open`] will show.
+    /// The mappings at the last freeze, and all that were seen since.
+    pub(crate) mappings: Mappings,
+    pub(crate) listed: Listed,
+    pub(crate) unwatched: Unwatched,
+    /// True if the copy lacks only the changes that events or a comparison will show.
     pub(crate) is_settled: bool,
     /// True if the agent could change files during the last complete round.
     was_running: bool,
@@ -85,13 +89,17 @@ impl Tracking {
             (self.subject, self.watch) = (subject, None);
         }
         if self.watch.is_none() || !is_running {
-            self.open = OpenFiles::default();
+            (self.mappings, self.listed) = Default::default();
         }
         if self.watch.is_none() {
             let may_watch = self.refused.is_none_or(|at| at.elapsed() >= REFUSED_PAUSE);
-            self.watch = source.watcher.filter(|_| may_watch).map(|watcher| watcher.watch());
+            let watcher: Option<&Watcher> = source.watcher.filter(|_| may_watch);
+            self.watch = watcher.map(Watcher::watch);
+            self.unwatched = watcher.map(|it| Unwatched::new(it, files)).unwrap_or_default();
             self.unsent.needs_walk = true;
         }
+        self.unwatched.take_events();
+        self.unwatched.forget_removed(files);
         // A planned move must lose nothing, not even a change without an event.
         self.unsent.needs_walk |= !is_running && !self.is_quiet();
         let mut marks = self.unsent.clone();
@@ -111,22 +119,10 @@ impl Tracking {
         self.swept = last;
     }
 
-    /// Returns the paths that `processes` may have changed without an event since the last call.
-    pub(crate) fn open_files(&mut self, files: &Files, processes: &[u32]) -> Marks {
-        let mut marks = Marks::default();
-        let Some(subject) = &self.subject else { return marks };
-        for (inode, mark) in self.open.look(&subject.home, subject.device, processes) {
-            files.names_of(inode).for_each(|path| marks.add(path, mark));
-        }
-        // No later call names these paths again, so they must outlast a failed round.
-        self.unsent.add_events(&marks);
-        marks
-    }
-
     /// Marks the files that are mapped for writing, because a mapping may change and end before the
     /// next pass.
     pub(crate) fn mark_mapped(&self, files: &Files, marks: &mut Marks) {
-        let paths = self.open.mapped().flat_map(|inode| files.names_of(inode));
+        let paths = self.mappings.writable.iter().flat_map(|inode| files.names_of(*inode));
         paths.for_each(|path| marks.add(path, Mark::WRITTEN));
     }
 
@@ -170,11 +166,46 @@ impl Tracking {
 }
 
 impl Reading<'_> {
-    /// Returns the paths that the agent may have changed without an event.
-    pub(crate) fn open_files(&mut self) -> Result<Marks, SourceError> {
-        let Some(agent) = self.agent else { return Ok(Marks::default()) };
-        let processes = agent.processes().map_err(SourceError::Freeze)?;
-        Ok(self.tracking.open_files(self.draft.files(), &processes))
+    /// Lists the agent's mappings, once in a pass. A frozen pass also completes the proofs of
+    /// `unwatched.rs`.
+    pub(crate) fn look_at_processes(&mut self) -> Result<(), SourceError> {
+        let Tracking { subject, mappings, listed, unwatched, .. } = &mut *self.tracking;
+        let Some((agent, subject)) = self.agent.zip(subject.as_ref()) else { return Ok(()) };
+        if std::mem::replace(&mut self.pass.has_looked, true) {
+            return Ok(());
+        }
+        let processes: Vec<u32> = agent.processes().map_err(SourceError::Freeze)?;
+        let found: Mappings = listed.find(subject, &processes, self.pass.is_frozen)?;
+        mappings.add(&found);
+        self.needs_freeze |= *mappings != found;
+        if self.pass.is_frozen && agent.is_holding() {
+            *mappings = found;
+            unwatched.prove(|| {
+                let mut open = open_for_writing(subject.device, &processes)?;
+                open.extend(mappings.writable.iter().chain(&mappings.protected));
+                agent.is_holding().then_some(open)
+            });
+        }
+        Ok(())
+    }
+
+    /// Marks the paths that the agent may have changed without an event, and tells of the moment up
+    /// to which the pass has all writes. Returns the number of the unwatched files among them.
+    pub(crate) fn mark_unreported(&mut self, marks: &mut Marks) -> Result<usize, SourceError> {
+        let (is_frozen, on_moment) = (self.pass.is_frozen, self.source.on_moment);
+        on_moment.filter(|_| !is_frozen).inspect(|tell| tell());
+        self.tracking.unwatched.take_events();
+        self.look_at_processes()?;
+        self.tracking.mark_mapped(self.draft.files(), marks);
+        if is_frozen {
+            marks.add_events(&self.for_freeze);
+            if self.tracking.unwatched.are_many() {
+                // The round has all writes up to the moment of an earlier pass, if one has told it.
+                return if self.is_hurried { Err(SourceError::EventsLost) } else { Ok(0) };
+            }
+            on_moment.inspect(|tell| tell());
+        }
+        Ok(self.tracking.unwatched.mark(self.draft.files(), marks))
     }
 
     /// Returns the paths that may have changed since the last pass.
@@ -298,6 +329,9 @@ impl Reading<'_> {
         if !is_written && origin.flatten().is_some_and(|it| it.is_current(about, is_running)) {
             return Ok(());
         }
+        if !is_written && origin.flatten().is_some_and(|it| self.may_be_midway(&it.about, about)) {
+            self.for_freeze.add(path, Mark::WRITTEN);
+        }
         let is_other_kind = match origin {
             Some(Some(origin)) => origin.about.kind != about.kind,
             // The list of the other node has no kinds, but only a directory has content.
@@ -320,6 +354,14 @@ impl Reading<'_> {
         };
         self.pass.changed.insert(path.to_vec(), changed);
         Ok(())
+    }
+
+    /// Returns whether a write that has caused no event may still be under way. Its end would cause
+    /// none either, and would leave the times as they are.
+    fn may_be_midway(&self, was: &Attributes, now: &Attributes) -> bool {
+        (now.kind, now.inode) == (Kind::File, was.inode)
+            && now.modified_ns != was.modified_ns
+            && now.changed_ns.saturating_add(IN_FLIGHT_NS) > self.pass.began_ns
     }
 
     /// Notes that all names of a file have to be read, because one of them has changed.

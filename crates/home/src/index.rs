@@ -24,6 +24,9 @@ const TICK_NS: i64 = 10_000_000;
 /// that changes a file by a memory mapping changes the file's times only with the first write after
 /// the kernel has written the file to disk, which takes half a minute.
 pub(crate) const MAPPED_NS: i64 = 600_000_000_000;
+/// The same for a file that was read while the agent could have asynchronous writes in flight. The
+/// kernel does not tell their end, so this is far longer than a disk lets a read overtake a write.
+pub(crate) const IN_FLIGHT_NS: i64 = 60_000_000_000;
 /// Maximum number of hashes in an index. They take 160 MB, and stand for at least 32 GiB of data.
 /// Further files have no hashes, and travel whole when they change.
 const HASHES_MAX: usize = 8 << 20;
@@ -87,6 +90,8 @@ pub(crate) struct Origin {
     pub(crate) read_ns: i64,
     /// True if the agent could change files at that time.
     pub(crate) was_running: bool,
+    /// True if the agent could have asynchronous writes to this file in flight at that time.
+    pub(crate) had_ring: bool,
 }
 
 impl Origin {
@@ -94,7 +99,13 @@ impl Origin {
     pub(crate) fn is_current(&self, about: &Attributes, is_running: bool) -> bool {
         let key =
             |it: &Attributes| (it.kind, it.mode, it.inode, it.size, it.modified_ns, it.changed_ns);
-        let margin = if self.was_running && !is_running { MAPPED_NS } else { TICK_NS };
+        let margin = if self.was_running && !is_running {
+            MAPPED_NS
+        } else if self.had_ring {
+            IN_FLIGHT_NS
+        } else {
+            TICK_NS
+        };
         key(&self.about) == key(about) && about.changed_ns.saturating_add(margin) < self.read_ns
     }
 }
@@ -165,6 +176,11 @@ impl Files {
     pub(crate) fn names_of(&self, inode: u64) -> impl Iterator<Item = &Name> {
         let from = self.names.range((inode, Name::default())..);
         from.take_while(move |(other, _)| *other == inode).map(|(_, name)| name)
+    }
+
+    /// Returns the inodes of all regular files.
+    pub(crate) fn inodes(&self) -> impl Iterator<Item = u64> {
+        self.names.iter().map(|(inode, _)| *inode)
     }
 
     /// Returns all paths in a directory, at any depth and in order.

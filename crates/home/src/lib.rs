@@ -108,6 +108,7 @@ mod tests;
 mod trash;
 mod tree;
 mod unsynced;
+mod unwatched;
 mod watch;
 mod writer;
 
@@ -117,7 +118,6 @@ pub use folding::unfold;
 pub use index::Index;
 pub use last_synced::last_synced;
 pub use left_out::drop_skipped;
-pub use open_files::{FaultReader, Faults};
 pub use receiver::Receiver;
 pub use skip::Skip;
 pub use source::{Abilities, Freezer, Limits, Round, Source, SourceError};

@@ -1,214 +1,228 @@
 //! Finds the files that processes can change without an event.
 //!
-//! A write through a shared memory mapping causes no event. It changes the file's times only if the
-//! page was clean. So a file that is mapped for writing has to be read in every round. A file that
-//! is open for writing may have been mapped for a moment, which its times show.
+//! A write through a shared memory mapping changes the file's times only if the page was clean. An
+//! asynchronous write (`io_submit`) changes them when it begins, and may reach the disk much later.
+//! Neither causes an event. So the times of such files do not prove that a round has their content.
 //!
-//! Problem: a list of the mappings and descriptors of one process takes some 300 microseconds, and
-//! a database has dozens of processes.
+//! The lists in `/proc` are exact only while the processes stand still. A look at running processes
+//! therefore only adds to the findings.
 //!
-//! Choice: the first write through a new mapping causes a page fault, which the kernel counts
-//! before the write happens. So a process without a writable mapping of a file needs no second look
-//! until its count changes. Asynchronous writes of Linux (`io_submit`) cause neither an event nor a
-//! fault, so a process that has a ring for them always gets a second look.
+//! Limits: tmpfs has no clean pages, so its times can miss a write through a mapping that is not
+//! writable at any look. Processes outside the agent are not examined.
 
 use std::{
-    collections::BTreeMap,
-    fs::{self, File},
-    os::unix::{ffi::OsStrExt, fs::FileExt},
+    collections::{BTreeMap, BTreeSet, HashSet},
+    fs, io,
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
     path::Path,
 };
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, makedev, open, statat};
+use rustix::{
+    fs::{AtFlags, Dir, FileType, Mode, OFlags, makedev, open, statat},
+    io::Errno,
+};
 
-use crate::marks::Mark;
-
-/// Positions in `/proc/PID/stat`, after the name: the minor and major faults of the process and of
-/// its ended children, and its start, which tells two processes with one id apart.
-const COUNTED_FIELDS: [usize; 5] = [7, 8, 9, 10, 19];
+use crate::{FileError, error::At, finding::Subject};
 
 /// End of the line with which `/proc/PID/maps` lists a ring for asynchronous writes.
 const ASYNCHRONOUS_RING: &[u8] = b"/[aio] (deleted)";
+/// Maximum number of descriptors that one freeze examines. They take about 50 ms.
+const DESCRIPTORS_MAX: usize = 20_000;
+
+/// Positions in `/proc/PID/stat`, after the name: the minor and major page faults of a process, its
+/// start, which tells two processes with one id apart, and the size of all its mappings.
+const COUNTED_FIELDS: [usize; 4] = [7, 9, 19, 20];
 
 type Counts = [u64; COUNTED_FIELDS.len()];
 
-/// The page faults of an agent's processes at one time. Reading them touches no disk.
-#[derive(Debug)]
-pub struct Faults(BTreeMap<u32, Option<Counts>>);
-
-impl Faults {
-    /// Reads the counts of `processes`.
-    pub fn read(processes: &[u32]) -> Self {
-        let read =
-            |process: &u32| (*process, open_counts(*process).and_then(|it| read_counts(&it)));
-        Self(processes.iter().map(read).collect())
-    }
-}
-
-/// Reads page faults again and again, in a third of the time of [`Faults::read`]. It keeps a file
-/// open for each process.
-#[derive(Debug, Default)]
-pub struct FaultReader(BTreeMap<u32, File>);
-
-impl FaultReader {
-    /// Reads the counts of `processes`.
-    pub fn read(&mut self, processes: &[u32]) -> Faults {
-        let mut previous: BTreeMap<u32, File> = std::mem::take(&mut self.0);
-        let mut read = |process: u32| {
-            let file: File = previous.remove(&process).or_else(|| open_counts(process))?;
-            // The file of a process that has ended fails, even if a new process has its id.
-            let counts: Counts = read_counts(&file)?;
-            self.0.insert(process, file);
-            Some(counts)
-        };
-        Faults(processes.iter().map(|process| (*process, read(*process))).collect())
-    }
-}
-
-fn open_counts(process: u32) -> Option<File> {
-    File::open(format!("/proc/{process}/stat")).ok()
-}
-
-fn read_counts(file: &File) -> Option<Counts> {
-    let mut buffer = [0_u8; 1_024];
-    let length: usize = file.read_at(&mut buffer, 0).ok()?;
+/// Returns none for a process whose main thread has exited, because it states no size.
+fn counts_of(process: u32) -> Option<Counts> {
+    let text: Vec<u8> = fs::read(format!("/proc/{process}/stat")).ok()?;
     // The process chooses its name, which may have brackets and spaces.
-    let after_name: &[u8] = buffer[..length].rsplit(|byte| *byte == b')').next()?;
-    let mut fields = after_name.split(|byte| *byte == b' ').skip(1).enumerate();
+    let after_name: &[u8] = text.rsplit(|byte| *byte == b')').next()?;
+    let fields: Vec<&str> = str::from_utf8(after_name).ok()?.split_ascii_whitespace().collect();
     let mut counts: Counts = Counts::default();
-    for (count, wanted) in counts.iter_mut().zip(COUNTED_FIELDS) {
-        let (_, field) = fields.find(|(position, _)| *position == wanted)?;
-        *count = str::from_utf8(field).ok()?.parse().ok()?;
+    for (count, position) in counts.iter_mut().zip(COUNTED_FIELDS) {
+        *count = fields.get(position)?.parse().ok()?;
     }
-    Some(counts)
+    Some(counts).filter(|[.., size]| *size > 0)
 }
 
-/// The files that one process had open for writing or mapped.
-#[derive(Debug)]
-struct OfProcess {
-    /// Page faults before the look; none if they do not show each write.
-    counts: Option<Counts>,
-    inodes: BTreeMap<u64, Mark>,
-}
-
-impl OfProcess {
-    fn has_counts(&self, counts: Option<Counts>) -> bool {
-        counts.is_some() && self.counts == counts
-    }
-
-    fn mapped(&self) -> impl Iterator<Item = u64> {
-        self.inodes.iter().filter(|(_, mark)| mark.is_written).map(|(inode, _)| *inode)
-    }
-}
-
-/// The files in one HOME that processes had open for writing or mapped at the latest look.
+/// The mappings of each process at the last freeze.
+///
+/// A list takes some 300 microseconds, and a database has dozens of idle processes. A new mapping
+/// changes the size of a process, and its first write causes a page fault. So equal counts spare the
+/// list. They never spare a comparison of files.
 #[derive(Debug, Default)]
-pub(crate) struct OpenFiles(BTreeMap<u32, OfProcess>);
+pub(crate) struct Listed(BTreeMap<u32, (Counts, Mappings)>);
 
-impl OpenFiles {
-    /// Returns the inodes of the files that `processes` may have changed without an event since
-    /// the previous call.
-    pub(crate) fn look(
+impl Listed {
+    /// Returns the mappings of `processes`.
+    pub(crate) fn find(
         &mut self,
-        home: &Path,
-        device: u64,
+        subject: &Subject,
         processes: &[u32],
-    ) -> BTreeMap<u64, Mark> {
-        let faults: Faults = Faults::read(processes);
-        let mut inodes: BTreeMap<u64, Mark> = BTreeMap::new();
-        if self.has_faults(&faults) && self.mapped().next().is_none() {
-            return inodes;
-        }
-        let mut add = |files: &OfProcess| {
-            for (inode, mark) in &files.inodes {
-                inodes.entry(*inode).or_default().is_written |= mark.is_written;
+        is_frozen: bool,
+    ) -> Result<Mappings, FileError> {
+        let (mut all, mut listed) = (Mappings::default(), BTreeMap::new());
+        for process in processes.iter().copied() {
+            let counts: Option<Counts> = counts_of(process);
+            let mut found = Mappings::default();
+            match self.0.get(&process).filter(|(known, _)| Some(*known) == counts) {
+                Some((_, known)) => found.add(known),
+                None => found
+                    .add_process(subject, process)
+                    .at(Path::new(&format!("/proc/{process}")))?,
             }
-        };
-        let mut previous: BTreeMap<u32, OfProcess> = std::mem::take(&mut self.0);
-        // A process may have changed a file, and closed it since.
-        previous.values().for_each(&mut add);
-        for (process, counts) in faults.0 {
-            let known: Option<OfProcess> = previous
-                .remove(&process)
-                .filter(|known| known.has_counts(counts) && known.mapped().next().is_none());
-            let files: OfProcess = known.unwrap_or_else(|| {
-                let found: OfProcess = Search::run(home, device, process, counts);
-                add(&found);
-                found
-            });
-            self.0.insert(process, files);
+            all.add(&found);
+            listed.extend(counts.map(|counts| (process, (counts, found))));
         }
-        inodes
-    }
-
-    /// Returns whether the latest look saw the same processes with the same counts.
-    pub(crate) fn has_faults(&self, faults: &Faults) -> bool {
-        let is_same = |(process, counts): (&u32, &Option<Counts>)| {
-            self.0.get(process).is_some_and(|known| known.has_counts(*counts))
-        };
-        self.0.len() == faults.0.len() && faults.0.iter().all(is_same)
-    }
-
-    /// Returns the inodes of the files that are mapped for writing.
-    pub(crate) fn mapped(&self) -> impl Iterator<Item = u64> {
-        self.0.values().flat_map(OfProcess::mapped)
+        if is_frozen {
+            self.0 = listed;
+        }
+        Ok(all)
     }
 }
 
-/// A look at one process.
-struct Search<'a> {
-    /// Path of HOME without symbolic links, and the device of its file system.
-    home: &'a Path,
-    device: u64,
-    /// The files by their inodes, because a file may have lost the name by which it was opened.
-    inodes: BTreeMap<u64, Mark>,
+/// Replaces the failure for a process, thread or descriptor that has ended by an empty result.
+fn unless_ended<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result.as_ref().err().and_then(Errno::from_io_error) {
+        Some(Errno::NOENT | Errno::SRCH) => Ok(T::default()),
+        _ => result,
+    }
 }
 
-impl<'a> Search<'a> {
-    /// Looks at a process. One that has ended meanwhile has closed its files, which events report.
-    fn run(home: &'a Path, device: u64, process: u32, counts: Option<Counts>) -> OfProcess {
-        let mut search = Self { home, device, inodes: BTreeMap::new() };
-        let maps: Option<Vec<u8>> = fs::read(format!("/proc/{process}/maps")).ok();
-        let mut has_ring: bool = false;
-        for line in maps.iter().flat_map(|maps| maps.split(|byte| *byte == b'\n')) {
-            has_ring |= line.ends_with(ASYNCHRONOUS_RING);
-            search.add_mapping(line);
+fn threads_of(process: u32) -> io::Result<Vec<u32>> {
+    let list = || -> io::Result<Vec<u32>> {
+        let mut threads: Vec<u32> = Vec::new();
+        for entry in fs::read_dir(format!("/proc/{process}/task"))? {
+            threads.extend(entry?.file_name().to_str().and_then(|it| it.parse::<u32>().ok()));
         }
-        let is_whole: bool = search.add_descriptors(process).is_some() && maps.is_some();
-        OfProcess { counts: counts.filter(|_| is_whole && !has_ring), inodes: search.inodes }
+        Ok(threads)
+    };
+    unless_ended(list())
+}
+
+/// The shared mappings of an agent. Files appear as inodes, because a file may have lost the name
+/// by which it was opened.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Mappings {
+    /// Files that every pass has to read.
+    pub(crate) writable: BTreeSet<u64>,
+    /// Files that are mapped for reading, but that `mprotect` can make writable at any time.
+    pub(crate) protected: BTreeSet<u64>,
+    /// True if a process can have asynchronous writes in flight. The kernel does not say to which
+    /// files, and such a write outlasts its descriptor.
+    pub(crate) has_ring: bool,
+}
+
+impl Mappings {
+    pub(crate) fn add(&mut self, found: &Self) {
+        self.writable.extend(&found.writable);
+        self.protected.extend(&found.protected);
+        self.has_ring |= found.has_ring;
+    }
+
+    fn add_process(&mut self, subject: &Subject, process: u32) -> io::Result<()> {
+        // All threads have the same mappings, but a main thread that has exited lists none.
+        if !self.add_thread(subject, process)? {
+            for thread in threads_of(process)? {
+                if self.add_thread(subject, thread)? {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the thread has exited.
+    fn add_thread(&mut self, subject: &Subject, thread: u32) -> io::Result<bool> {
+        let maps: Vec<u8> = unless_ended(fs::read(format!("/proc/{thread}/maps")))?;
+        for line in maps.split(|byte| *byte == b'\n') {
+            self.has_ring |= line.ends_with(ASYNCHRONOUS_RING);
+            self.add_line(subject, thread, line);
+        }
+        Ok(!maps.is_empty())
     }
 
     /// Adds a line such as `7f00-7f01 rw-s 00000000 fe:01 1234   /path`.
-    fn add_mapping(&mut self, line: &[u8]) -> Option<()> {
+    fn add_line(&mut self, subject: &Subject, thread: u32, line: &[u8]) -> Option<()> {
         let mut fields = line.splitn(6, |byte| *byte == b' ');
-        let access = fields.nth(1).filter(|access| access.ends_with(b"s"))?;
+        let range: &[u8] = fields.next()?;
+        let access = fields.next().filter(|access| access.ends_with(b"s"))?;
         let (major, minor) = str::from_utf8(fields.nth(1)?).ok()?.split_once(':')?;
         let number = |hex| u32::from_str_radix(hex, 16).ok();
         let inode = str::from_utf8(fields.next()?).ok()?.parse().ok()?;
         let path = fields.next()?.trim_ascii_start();
         // On Btrfs, this list names another device than `stat` does.
-        let is_inside = makedev(number(major)?, number(minor)?) == self.device
-            || path.starts_with(self.home.as_os_str().as_bytes());
-        if is_inside {
-            self.inodes.entry(inode).or_default().is_written |= access.contains(&b'w');
+        let is_inside = makedev(number(major)?, number(minor)?) == subject.device
+            || path.starts_with(subject.home.as_os_str().as_bytes());
+        let is_open_for_writing = || {
+            // The permissions of the link are those with which the file was opened.
+            let link = format!("/proc/{thread}/map_files/{}", range.escape_ascii());
+            fs::symlink_metadata(link).map_or(true, |it| it.mode() & Mode::WUSR.bits() != 0)
+        };
+        if is_inside && access.contains(&b'w') {
+            self.writable.insert(inode);
+        } else if is_inside && is_open_for_writing() {
+            self.protected.insert(inode);
         }
         Some(())
     }
+}
 
-    fn add_descriptors(&mut self, process: u32) -> Option<()> {
+/// Returns the inodes on `device` for which frozen `processes` have a descriptor that can write;
+/// none if the list would be incomplete.
+pub(crate) fn open_for_writing(device: u64, processes: &[u32]) -> Option<BTreeSet<u64>> {
+    let mut search = Descriptors { device, ..Descriptors::default() };
+    for process in processes {
+        // Each thread may have a table of its own.
+        for thread in threads_of(*process).ok()? {
+            unless_ended(search.add_table(&format!("/proc/{process}/task/{thread}"))).ok()?;
+        }
+    }
+    Some(search.inodes)
+}
+
+#[derive(Default)]
+struct Descriptors {
+    device: u64,
+    inodes: BTreeSet<u64>,
+    sockets: HashSet<u64>,
+    count: usize,
+}
+
+impl Descriptors {
+    /// Adds the descriptors of the thread with this directory in `/proc`.
+    fn add_table(&mut self, thread: &str) -> io::Result<()> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory = open(format!("/proc/{process}/fd"), flags, Mode::empty()).ok()?;
-        for entry in Dir::read_from(&directory).ok()?.map_while(Result::ok) {
+        let directory = open(format!("{thread}/fd"), flags, Mode::empty())?;
+        for entry in Dir::read_from(&directory)? {
+            let entry = entry?;
             let name = entry.file_name();
+            self.count += 1;
+            if self.count > DESCRIPTORS_MAX {
+                return Err(io::Error::other("too many descriptors"));
+            }
             // The permissions of the link are those with which the file was opened.
-            let link = statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW);
-            if link.is_ok_and(|link| Mode::from_raw_mode(link.st_mode).contains(Mode::WUSR))
-                && let Ok(file) = statat(&directory, name, AtFlags::empty())
-                && file.st_dev == self.device
-            {
-                self.inodes.entry(file.st_ino).or_default();
+            let link = statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            if !Mode::from_raw_mode(link.st_mode).contains(Mode::WUSR) {
+                continue;
+            }
+            // The failure for one descriptor must not count as the end of the thread.
+            let file = statat(&directory, name, AtFlags::empty()).map_err(io::Error::other)?;
+            let is_socket: bool = FileType::from_raw_mode(file.st_mode) == FileType::Socket;
+            if file.st_dev == self.device {
+                self.inodes.insert(file.st_ino);
+            } else if is_socket && self.sockets.insert(file.st_ino) {
+                let about =
+                    fs::read_to_string(format!("{thread}/fdinfo/{}", name.to_string_lossy()))?;
+                // The kernel counts the descriptors that wait in a socket, but does not name them.
+                if about.lines().any(|line| line.starts_with("scm_fds:") && line != "scm_fds: 0") {
+                    return Err(io::Error::other("descriptors are in flight"));
+                }
             }
         }
-        Some(())
+        Ok(())
     }
 }

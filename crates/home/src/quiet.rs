@@ -2,7 +2,8 @@
 //!
 //! Guarantee: [`Index::verify`] compares the same paths as a round's first pass, so a copy that
 //! passes is as current as after a round. A file that is mapped for writing never passes, because
-//! only its content shows a change.
+//! only its content shows a change. The call needs no list of processes: the first write through a
+//! new mapping and the start of an asynchronous write both change the times of an unwatched file.
 
 use rustix::fs::fstat;
 
@@ -11,7 +12,6 @@ use crate::{
     finding::Subject,
     index::Files,
     marks::{Mark, Marks},
-    open_files::Faults,
     source::SWEEP_ROUNDS,
     tree::{Seen, Tree},
 };
@@ -35,17 +35,27 @@ impl Index {
         self.tracking.has_no_events()
     }
 
-    /// Returns whether HOME is still equal to the copy, for an agent with these `processes`.
+    /// Returns whether HOME is still equal to the copy.
     ///
-    /// The call stands for a number of `rounds`, and compares their share of all files.
-    pub fn verify(&mut self, processes: &[u32], rounds: usize) -> bool {
+    /// The call stands for a number of `rounds`, and compares their share of all files besides the
+    /// unwatched ones.
+    pub fn verify(&mut self, rounds: usize) -> bool {
         let Self { files, tracking } = self;
-        tracking.open_files(files, processes);
+        tracking.unwatched.take_events();
+        if tracking.unwatched.needs_proof() || tracking.unwatched.are_many() {
+            // Only a round can watch the files, and the node paces rounds by their cost.
+            return false;
+        }
         let mut marks = std::mem::take(&mut tracking.unsent);
         let share = (files.len() * rounds.min(SWEEP_ROUNDS)).div_ceil(SWEEP_ROUNDS);
         tracking.sweep(files, share, &mut marks);
-        let is_current = |subject: &Subject| are_current(subject, files, &marks);
-        // The events come last, because they report a file that was closed during the search.
+        // Each pass finds these paths anew, so they need not outlast the call.
+        let mut unreported = Marks::default();
+        tracking.mark_mapped(files, &mut unreported);
+        tracking.unwatched.mark(files, &mut unreported);
+        let is_current = |subject: &Subject| {
+            are_current(subject, files, &marks) && are_current(subject, files, &unreported)
+        };
         let is_equal =
             tracking.subject.as_ref().is_some_and(is_current) && tracking.has_no_events();
         if !is_equal {
@@ -55,18 +65,13 @@ impl Index {
         is_equal
     }
 
-    /// Returns whether only a write through a new mapping can have changed HOME since the last
-    /// round. This reads no file.
+    /// Returns whether [`Index::verify`] is worth a call. This reads no file.
     pub fn seems_unchanged(&self) -> bool {
         let Self { files, tracking } = self;
-        let is_copied = |inode: u64| files.names_of(inode).next().is_some();
-        tracking.is_settled && !tracking.open.mapped().any(is_copied) && tracking.has_no_events()
-    }
-
-    /// Returns true if the agent had changed nothing since the last round when `faults` were read.
-    /// This reads no file. After false, [`Index::verify`] may still find HOME equal to the copy.
-    pub fn is_unchanged(&self, faults: &Faults) -> bool {
-        self.tracking.open.has_faults(faults) && self.seems_unchanged()
+        let is_copied = |inode: &u64| files.names_of(*inode).next().is_some();
+        tracking.is_settled
+            && !tracking.mappings.writable.iter().any(is_copied)
+            && tracking.has_no_events()
     }
 
     /// Calls `tell` as soon as [`Index::has_writes`] holds, and drops the function of an earlier

@@ -26,6 +26,7 @@ use crate::{
     finding::{Changed, Tracking},
     index::Draft,
     marks::Marks,
+    open_files::Listed,
     outbox::Outbox,
     tree::Tree,
     unsynced::Unsynced,
@@ -87,6 +88,10 @@ pub(crate) struct Reading<'a> {
     pub(crate) hard_links: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Paths for the next pass, besides those that events will name.
     pub(crate) next: Marks,
+    /// Paths that the frozen pass has to read again.
+    pub(crate) for_freeze: Marks,
+    /// True if a mapping seems to have ended, which only a freeze can confirm.
+    pub(crate) needs_freeze: bool,
     pub(crate) pass: Pass,
     /// True while passes leave work to the freeze that is sure to follow.
     pub(crate) is_hurried: bool,
@@ -103,6 +108,8 @@ pub(crate) struct Pass {
     pub(crate) began_ns: i64,
     /// True if the agent stands still.
     pub(crate) is_frozen: bool,
+    /// True once the pass has listed the mappings of the agent.
+    pub(crate) has_looked: bool,
     /// Paths to read.
     pub(crate) changed: BTreeMap<Vec<u8>, Changed>,
     /// Inodes of files with several names, of which one name has changed.
@@ -121,7 +128,10 @@ impl<'a> Reading<'a> {
     ) -> Result<Self, SourceError> {
         let Index { files, tracking } = index;
         let next = tracking.start_round(source, tree, files, agent.is_some()).at(source.home)?;
-        let is_hurried: bool = source.is_awaited && agent.is_some() && tracking.has_writes_now();
+        let is_hurried: bool = source.is_awaited
+            && agent.is_some()
+            && !tracking.unwatched.are_many()
+            && tracking.has_writes_now();
         Ok(Self {
             is_hurried,
             source,
@@ -136,6 +146,8 @@ impl<'a> Reading<'a> {
             modified_directories: BTreeSet::new(),
             hard_links: BTreeMap::new(),
             next,
+            for_freeze: Marks::default(),
+            needs_freeze: false,
             pass: Pass::default(),
             frozen: Duration::ZERO,
             number: None,
@@ -146,8 +158,9 @@ impl<'a> Reading<'a> {
     /// index.
     pub(crate) fn run(mut self) -> Result<Round, SourceError> {
         self.pass(true, false)?;
+        self.needs_freeze |= self.is_hurried || self.tracking.unwatched.needs_proof();
         match self.agent {
-            _ if self.directories.is_empty() && !self.is_hurried => {}
+            _ if self.directories.is_empty() && !self.needs_freeze => {}
             Some(agent) => self.reach_one_moment(agent)?,
             None => self.take_number(),
         }
@@ -192,18 +205,17 @@ impl<'a> Reading<'a> {
     /// has lost events.
     fn pass(&mut self, may_walk: bool, is_frozen: bool) -> Result<(), SourceError> {
         self.pass = Pass { began_ns: now_ns(), is_frozen, ..Pass::default() };
-        let mut open = Marks::default();
-        if is_frozen || !self.is_hurried {
-            self.source.on_moment.inspect(|tell| tell());
-            open = self.open_files()?;
-        }
+        let mut unreported = Marks::default();
+        let is_early: bool = self.is_hurried && !is_frozen;
+        let compared: usize = if is_early { 0 } else { self.mark_unreported(&mut unreported)? };
         let mut marks = self.take_marks();
-        self.tracking.recent.add_events(&open);
-        marks.add_events(&open);
+        unreported.iter().for_each(|(path, mark)| marks.add(path, mark));
         if marks.needs_walk && !may_walk {
             return Err(SourceError::EventsLost);
         }
         self.find_changes(&marks)?;
+        // A further pass would have to compare these files, too.
+        self.pass.work = self.pass.work.saturating_sub(compared as u64 * LOOK_BYTES);
         self.send_changes()?;
         self.tracking.mark_mapped(self.draft.files(), &mut self.next);
         Ok(())
@@ -226,6 +238,14 @@ impl<'a> Reading<'a> {
 
     /// Sends the changes up to a moment at which the agent stands still.
     fn reach_one_moment(&mut self, agent: &dyn Freezer) -> Result<(), SourceError> {
+        if self.tracking.unwatched.needs_proof() {
+            let go_on = || self.outbox.check_time();
+            self.tracking.unwatched.watch_all(self.tree, self.draft.files(), go_on)?;
+            // A proof lasts long, so it relies on no earlier list.
+            self.tracking.listed = Listed::default();
+            self.is_hurried = false;
+            self.pass(true, false)?;
+        }
         let limits = self.source.limits;
         let (mut limit, mut freezes) = (limits.frozen, 0);
         loop {

@@ -145,9 +145,17 @@ impl Reading<'_> {
             let path = String::from_utf8_lossy(path).into_owned();
             return Err(SourceError::FileTooLarge { path, bytes: about.size });
         }
+        self.tracking.unwatched.add(about.inode);
+        // The file may get its proof in this round, and a failure must not forget the change.
+        self.tracking.unsent.add_limited(path, Mark::default());
         if self.is_hurried && !self.pass.is_frozen && self.is_busy(path, &about) {
             self.next.add(path, Mark::WRITTEN);
             return Ok(());
+        }
+        self.look_at_processes()?;
+        if self.tracking.mappings.protected.contains(&about.inode) {
+            // Once all pages are clean, the next write through the mapping changes the times.
+            file.sync_data().at_inner(path)?;
         }
         let (mut entry, extended) = self.describe(about, extended::read(&file).at_inner(path)?);
         let first = (about.links > 1)
@@ -276,8 +284,12 @@ impl Reading<'_> {
             let has_rights = found.has_others || safe_mode(about.kind, about.mode) != about.mode;
             has_rights.then_some(Reason::Rights)
         };
-        let origin =
-            Origin { about, read_ns: self.pass.began_ns, was_running: self.agent.is_some() };
+        let origin = Origin {
+            about,
+            read_ns: self.pass.began_ns,
+            was_running: self.agent.is_some(),
+            had_ring: about.kind == Kind::File && self.tracking.mappings.has_ring,
+        };
         let entry = Entry {
             size: if about.kind == Kind::File { about.size } else { 0 },
             details: mix(&found.copied.encode_to_vec(), 0),

@@ -33,7 +33,7 @@ pub trait Freezer {
     }
     /// Lets the processes continue. Follows each call of `freeze`, even one that failed.
     fn thaw(&self);
-    /// Returns the ids of the agent's processes, whose open and mapped files have to be read.
+    /// Returns the ids of the agent's processes, whose open and mapped files a round examines.
     fn processes(&self) -> io::Result<Vec<u32>>;
 }
 

@@ -11,9 +11,9 @@
 //! freezes only between two calls. So [`Watch::take`] has all events of a frozen agent, or asks for
 //! a walk.
 //!
-//! Gaps: writes through a memory mapping cause no event, see `open_files.rs`. A write through a
-//! name outside the watched directories causes none either, so each round also compares a share of
-//! all files, and the first round after a stop compares all.
+//! Gaps: some writes cause no event in a watched directory, see `unwatched.rs`. The watches of single
+//! files have a second queue, so that a program that reads many files costs no walk. Each round
+//! also compares a share of all files, and the first round after a stop compares all.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -26,13 +26,18 @@ use std::{
 
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
-    fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags},
+    fs::{
+        AtFlags,
+        inotify::{self, CreateFlags, ReadFlags, WatchFlags},
+        statat,
+    },
     io::{Errno, ioctl_fionread},
 };
 
 use crate::{
     Skip,
     marks::{Mark, Marks},
+    tree::{Tree, split},
 };
 
 /// Pause after the queue was emptied, so that a busy agent wakes the thread only 20 times a second.
@@ -42,7 +47,9 @@ const IDLE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 /// Size of the buffer for events, and the smallest size of an event, in bytes.
 const BUFFER_BYTES: usize = 16 << 10;
 const EVENT_BYTES_MIN: u64 = 16;
-/// File with the number of directories that all processes of a user may watch together.
+/// Number of files that take less time to compare than to watch.
+const FEW_FILES: usize = 64;
+/// File with the number of watches that all processes of a user may have together.
 const WATCHES_MAX: &str = "/proc/sys/fs/inotify/max_user_watches";
 
 /// Events that change the names in a directory.
@@ -59,10 +66,23 @@ const EVENTS: WatchFlags = WatchFlags::from_bits_retain(NAMES.bits())
     .union(WatchFlags::CLOSE_WRITE)
     .union(WatchFlags::MOVE_SELF)
     .union(WatchFlags::ONLYDIR);
+/// Events that end the watch of a file.
+const FILE_EVENTS: WatchFlags = WatchFlags::OPEN
+    .union(WatchFlags::MODIFY)
+    .union(WatchFlags::ATTRIB)
+    .union(WatchFlags::CLOSE_WRITE)
+    .union(WatchFlags::ONESHOT)
+    .union(WatchFlags::DONT_FOLLOW);
 
 /// Receives the kernel's reports on changes in all HOMEs of a node.
 #[derive(Debug)]
-pub struct Watcher(Arc<Shared>);
+pub struct Watcher {
+    directories: Arc<Shared>,
+    /// Treats each file as a directory without content, whose path is the number of its inode.
+    files: Arc<Shared>,
+    /// Number of unwatched files that a HOME may have besides its open ones.
+    pub(crate) few_files: usize,
+}
 
 #[derive(Debug)]
 struct Shared {
@@ -112,31 +132,35 @@ impl Watched {
 }
 
 impl Watcher {
-    /// Starts a thread that empties the kernel's queue for as long as the watcher is in use.
+    /// Starts threads that empty the kernel's queues for as long as the watcher is in use.
     ///
-    /// The watcher leaves a quarter of the user's watches to other programs.
+    /// Directories get half of the user's watches, and an eighth is left to other programs.
     pub fn start() -> io::Result<Self> {
         let allowed = fs::read_to_string(WATCHES_MAX)?;
         let allowed: usize = allowed.trim().parse().map_err(io::Error::other)?;
-        let watcher = Self::without_thread(allowed / 4 * 3)?;
-        let shared = Arc::downgrade(&watcher.0);
-        std::thread::Builder::new().name("home-events".into()).spawn(move || listen(&shared))?;
+        let watcher = Self::without_threads(allowed / 2, allowed / 8 * 3)?;
+        for shared in [&watcher.directories, &watcher.files].map(Arc::downgrade) {
+            std::thread::Builder::new()
+                .name("home-events".into())
+                .spawn(move || listen(&shared))?;
+        }
         Ok(watcher)
     }
 
-    /// Returns a watcher whose queue only [`Watch::take`] empties.
-    pub(crate) fn without_thread(directories_max: usize) -> io::Result<Self> {
-        let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-        Ok(Self(Arc::new(Shared { queue, directories_max, state: Mutex::default() })))
+    /// Returns a watcher whose queues only [`Watch::take`] empties.
+    pub(crate) fn without_threads(directories_max: usize, files_max: usize) -> io::Result<Self> {
+        let (directories, files) = (Shared::new(directories_max)?, Shared::new(files_max)?);
+        Ok(Self { directories, files, few_files: FEW_FILES })
     }
 
     /// Returns a watch without directories.
     pub(crate) fn watch(&self) -> Watch {
-        let mut state = self.0.state();
-        state.last_id += 1;
-        let id = state.last_id;
-        state.homes.insert(id, Watched::default());
-        Watch { shared: Arc::clone(&self.0), id }
+        Watch::new(&self.directories)
+    }
+
+    /// Returns a watch for [`Watch::add_file`].
+    pub(crate) fn watch_of_files(&self) -> Watch {
+        Watch::new(&self.files)
     }
 }
 
@@ -152,6 +176,11 @@ fn listen(shared: &Weak<Shared>) {
 }
 
 impl Shared {
+    fn new(directories_max: usize) -> io::Result<Arc<Self>> {
+        let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        Ok(Arc::new(Self { queue, directories_max, state: Mutex::default() }))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }
@@ -232,20 +261,54 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    fn new(shared: &Arc<Shared>) -> Self {
+        let mut state = shared.state();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.homes.insert(id, Watched::default());
+        Self { shared: Arc::clone(shared), id }
+    }
+
+    /// Returns an empty watch with the same queue.
+    pub(crate) fn successor(&self) -> Self {
+        Self::new(&self.shared)
+    }
+
     /// Watches an open directory, or notes its new path. Call this method before the directory is
     /// listed, so that each change is either in the list or in an event.
     pub(crate) fn add(&self, directory: &OwnedFd, path: &[u8]) -> io::Result<()> {
-        let mut state = self.shared.state();
         // The agent could lead a path elsewhere, but not a descriptor.
-        let open = format!("/proc/self/fd/{}", directory.as_raw_fd());
-        let number = inotify::add_watch(&self.shared.queue, open, EVENTS)?;
+        self.insert(format!("/proc/self/fd/{}", directory.as_raw_fd()).as_bytes(), EVENTS, path)
+    }
+
+    /// Watches a file until its first event, which marks the bytes of `inode`. Returns false if
+    /// `path` has another file now, and fails if no watch is left.
+    ///
+    /// The file is not opened, because that would end the watch of another copy.
+    pub(crate) fn add_file(&self, tree: &Tree, path: &[u8], inode: u64) -> io::Result<bool> {
+        let (parent, name) = split(path);
+        let Ok(parent) = tree.directory(parent) else { return Ok(false) };
+        let file: Vec<u8> =
+            [format!("/proc/self/fd/{}/", parent.as_raw_fd()).as_bytes(), name].concat();
+        match self.insert(&file, FILE_EVENTS, &inode.to_ne_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            inserted => inserted?,
+        }
+        Ok(statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|it| it.st_ino == inode))
+    }
+
+    fn insert(&self, watched: &[u8], events: WatchFlags, path: &[u8]) -> io::Result<()> {
+        let mut state = self.shared.state();
+        let number = inotify::add_watch(&self.shared.queue, watched, events)?;
+        let is_new: bool = !state.directories.contains_key(&number);
+        if is_new && state.directories.len() >= self.shared.directories_max {
+            inotify::remove_watch(&self.shared.queue, number)?;
+            return Err(Errno::NOSPC.into());
+        }
         let paths = state.directories.entry(number).or_default();
         paths.retain(|(id, _)| *id != self.id);
         paths.push((self.id, path.to_vec()));
         state.homes.entry(self.id).or_default().directories.insert(number);
-        if state.directories.len() > self.shared.directories_max {
-            return Err(Errno::NOSPC.into());
-        }
         Ok(())
     }
 

@@ -131,13 +131,7 @@ fn is_current(host: &Host, reader: NodeId, copy: &RestingCopy, began: Instant) -
     let cpu_time_us = if circumstances.rest.is_none() { host.cpu_time_us(&agent) } else { None };
     let question =
         Question { copy: (agent.clone(), reader), base: copy.base, circumstances, cpu_time_us };
-    let processes = || {
-        if began.elapsed() >= LOOKING_MAX {
-            return None;
-        }
-        host.freezer(&agent).map_or(Some(Vec::new()), |group| group.processes().ok())
-    };
-    let is_current = homes.serving.confirm(&question, processes);
+    let is_current = homes.serving.confirm(&question, began.elapsed() < LOOKING_MAX);
     if is_current && let Some((number, round)) = homes.serving.numbers_of(&question.copy, copy.base)
     {
         note_applied(host, &agent, reader, number);

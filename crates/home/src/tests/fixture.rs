@@ -88,7 +88,15 @@ impl Fixture {
 
     /// Returns a fixture that learns changes from the kernel.
     pub(super) fn watched() -> Self {
-        Self { watcher: Some(Watcher::without_thread(usize::MAX).unwrap()), ..Self::new() }
+        let watcher = Watcher::without_threads(usize::MAX, usize::MAX).unwrap();
+        Self { watcher: Some(watcher), ..Self::new() }
+    }
+
+    /// Lets even a small HOME get watches for its files, up to `files_max`.
+    pub(super) fn watch_each_file(&mut self, files_max: usize) {
+        let mut watcher = Watcher::without_threads(usize::MAX, files_max).unwrap();
+        watcher.few_files = 0;
+        self.watcher = Some(watcher);
     }
 
     pub(super) fn source(&self) -> Source<'_> {

@@ -3,7 +3,7 @@
 use std::{cell::Cell, fs::File, io, os::unix::fs::FileExt};
 
 use super::fixture::{Fixture, Running, data_bytes, settle};
-use crate::{Faults, Freezer};
+use crate::Freezer;
 
 fn awaited() -> Fixture {
     let mut fixture = Fixture::watched();
@@ -89,12 +89,11 @@ fn several_threads_find_the_changes_of_a_large_file() {
 #[test]
 fn a_home_is_unchanged_only_between_a_whole_round_and_the_next_write() {
     let mut fixture = awaited();
-    let is_unchanged = |fixture: &Fixture| fixture.index.is_unchanged(&Faults::read(&[]));
+    let is_unchanged = |fixture: &Fixture| fixture.index.seems_unchanged();
     fixture.write("log", "1");
     assert!(!is_unchanged(&fixture));
     fixture.sync_with(Some(&Running));
     assert!(is_unchanged(&fixture));
-    assert!(!fixture.index.is_unchanged(&Faults::read(&[std::process::id()])), "a new process");
 
     // No thread reads the events of this watcher.
     fixture.write("log", "2");
@@ -103,10 +102,10 @@ fn a_home_is_unchanged_only_between_a_whole_round_and_the_next_write() {
     let mut fail = |_| Err(io::Error::other("the keeper has gone"));
     fixture.source().sync(&mut index, Some(&Running), &mut fail).unwrap_err();
     fixture.index = index;
-    assert!(!is_unchanged(&fixture) && !fixture.index.verify(&[], 0), "a failed round");
+    assert!(!is_unchanged(&fixture) && !fixture.index.verify(0), "a failed round");
 
     settle();
     fixture.sync_with(Some(&Running));
-    assert!(is_unchanged(&fixture) && fixture.index.verify(&[], 0));
+    assert!(is_unchanged(&fixture) && fixture.index.verify(0));
     fixture.assert_equal();
 }

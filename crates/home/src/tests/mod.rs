@@ -5,6 +5,7 @@ mod descent;
 mod everything;
 mod fixture;
 mod freezing;
+mod hidden_writes;
 mod hostile;
 mod hurrying;
 mod installing;

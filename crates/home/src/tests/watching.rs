@@ -5,6 +5,7 @@ use std::{
     fs, io,
     num::NonZeroUsize,
     panic::{AssertUnwindSafe, catch_unwind},
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 
@@ -15,7 +16,7 @@ use super::{
     fixture::{Fixture, Running, settle},
     syncing::edit,
 };
-use crate::{Freezer, Index, SourceError, Watcher, journal, store::Work};
+use crate::{Freezer, Index, SourceError, Watcher, journal, store::Work, unwatched::Unwatched};
 
 /// An agent that does something just before each freeze.
 struct Busy<F>(RefCell<F>);
@@ -91,6 +92,12 @@ fn events_alone_keep_a_copy_equal() {
     }
 }
 
+/// Makes a fixture blind to writes by a name outside HOME. They then stand for the writes of a
+/// process that the node does not know.
+fn forget_unwatched(fixture: &mut Fixture) {
+    fixture.index.tracking.unwatched = Unwatched::default();
+}
+
 /// Returns a fixture whose copy is current, and a function that changes a file without an event.
 fn with_hidden_write() -> (Fixture, impl Fn(&str)) {
     let mut fixture = Fixture::watched();
@@ -99,6 +106,7 @@ fn with_hidden_write() -> (Fixture, impl Fn(&str)) {
     fs::hard_link(fixture.home.join("dir/hidden"), &outside).unwrap();
     settle();
     assert!(fixture.sync_with(Some(&Running)).0.is_watched);
+    forget_unwatched(&mut fixture);
     (fixture, move |text| fs::write(&outside, text).unwrap())
 }
 
@@ -122,6 +130,7 @@ fn the_sweep_finds_a_change_without_an_event() {
     let (mut fixture, write) = with_hidden_write();
     fixture.limits.sweep_rounds = NonZeroUsize::new(3);
     for text in ["second", "third"] {
+        forget_unwatched(&mut fixture);
         write(text);
         (0..3).for_each(|_| drop(fixture.sync_with(Some(&Running))));
         assert_eq!(hidden(&fixture), text);
@@ -156,7 +165,7 @@ fn lost_events_cause_a_walk_outside_the_freeze() {
 #[test]
 fn a_home_with_too_many_directories_is_walked() {
     let mut fixture = Fixture::new();
-    fixture.watcher = Some(Watcher::without_thread(3).unwrap());
+    fixture.watcher = Some(Watcher::without_threads(3, 0).unwrap());
     fixture.write("a/b/file", "1");
     assert!(fixture.sync_with(Some(&Running)).0.is_watched);
     for text in ["1", "2"] {
@@ -219,7 +228,8 @@ fn a_running_agent_needs_a_round_only_after_a_change() {
     fs::hard_link(fixture.home.join("7"), &outside).unwrap();
     settle();
     fixture.sync_with(Some(&Running));
-    let passes_120_rounds = |fixture: &mut Fixture| (0..10).all(|_| fixture.index.verify(&[], 12));
+    forget_unwatched(&mut fixture);
+    let passes_120_rounds = |fixture: &mut Fixture| (0..10).all(|_| fixture.index.verify(12));
     assert!(passes_120_rounds(&mut fixture));
 
     fs::write(outside, "without an event").unwrap();
@@ -228,7 +238,55 @@ fn a_running_agent_needs_a_round_only_after_a_change() {
     fixture.sync_with(Some(&Running));
     fixture.assert_equal();
 
-    assert!(fixture.index.verify(&[], 0));
+    assert!(fixture.index.verify(0));
     fixture.write("8", "with an event");
-    assert!(!fixture.index.verify(&[], 0));
+    assert!(!fixture.index.verify(0));
+}
+
+/// Returns a fixture with a current copy of `count` files, and a further name of one outside HOME.
+fn with_files(count: usize, watches_max: usize) -> (Fixture, PathBuf) {
+    let mut fixture = Fixture::new();
+    fixture.watcher = Some(Watcher::without_threads(usize::MAX, watches_max).unwrap());
+    fixture.write("dir/hidden", "old");
+    (1..count).for_each(|number| fixture.write(&number.to_string(), ""));
+    let outside: PathBuf = fixture.home.with_file_name("outside");
+    fs::hard_link(fixture.home.join("dir/hidden"), &outside).unwrap();
+    settle();
+    fixture.sync_with(Some(&Running));
+    (fixture, outside)
+}
+
+fn count_unwatched(fixture: &Fixture) -> usize {
+    fixture.index.tracking.unwatched.mark(&fixture.index.files, &mut Default::default())
+}
+
+#[test]
+fn a_verdict_compares_only_the_files_that_somebody_has_opened() {
+    let (mut fixture, outside) = with_files(100, usize::MAX);
+    assert!(fixture.index.verify(0) && count_unwatched(&fixture) == 0);
+    fs::read(&outside).unwrap();
+    assert!(fixture.index.verify(0) && count_unwatched(&fixture) == 1);
+
+    // A round watches the files again, even if it finds no change.
+    fixture.assert_equal();
+    assert!(!fixture.index.verify(0) && !fixture.sync_with(Some(&Running)).0.changed);
+    assert!(fixture.index.verify(0) && count_unwatched(&fixture) == 0);
+    fs::write(&outside, "new").unwrap();
+    assert!(fixture.index.has_no_events() && !fixture.index.verify(0));
+}
+
+#[test]
+fn many_files_without_watches_cost_no_write() {
+    // Each file causes two events, so reading them all fills the queue.
+    for watches_max in [0, usize::MAX] {
+        let (mut fixture, outside) = with_files(10_100, watches_max);
+        (1..10_100).for_each(|it| drop(fs::File::open(fixture.home.join(it.to_string()))));
+        fs::write(&outside, "new").unwrap();
+        assert!(!fixture.index.verify(0));
+        fixture.write("1", "an event hurries the round");
+        fixture.is_awaited = true;
+        fixture.sync_with(Some(&Running));
+        fixture.store.complete_copy().unwrap();
+        assert_eq!(hidden(&fixture), "new");
+    }
 }

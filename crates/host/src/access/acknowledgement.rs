@@ -45,11 +45,9 @@ impl CopyBarrier {
 
     /// Returns whether a keeper with the round `safe_round` has all that the agent has written.
     async fn needs_no_round(self: Arc<Self>, keeper: NodeId, safe_round: u64) -> bool {
-        let processes =
-            || self.host.freezer(&self.run.0).map_or(Some(Vec::new()), |it| it.processes().ok());
         let homes = self.host.homes();
         let lacks_nothing: bool =
-            homes.lacks_nothing(&self.run, keeper, safe_round, processes).await && self.is_here();
+            homes.lacks_nothing(&self.run, keeper, safe_round).await && self.is_here();
         if lacks_nothing {
             homes.last_uses.note_acknowledgement(self.assignment.uid);
         }

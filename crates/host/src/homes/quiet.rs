@@ -6,7 +6,7 @@
 //!
 //! # Choice
 //! A process cannot write without running. So the kernel's events are enough while the agent's
-//! processor time stands still. Otherwise the node compares the agent's open and mapped files.
+//! processor time stands still. Otherwise the node compares the files that somebody has opened.
 //!
 //! # Guarantees
 //! - A confirmed copy has all that a round would have found, except for a write through a mapping
@@ -90,24 +90,20 @@ impl Remembered {
 }
 
 impl Serving {
-    /// Returns whether a copy is current. `processes` lists the agent's processes, and returns none
-    /// to leave the look at their files to a round. This blocks.
-    pub(crate) fn confirm(
-        &self,
-        question: &Question,
-        processes: impl FnOnce() -> Option<Vec<u32>>,
-    ) -> bool {
+    /// Returns whether a copy is current. Unless it `may_look`, the call leaves the comparison of
+    /// files to a round. This blocks.
+    pub(crate) fn confirm(&self, question: &Question, may_look: bool) -> bool {
         match self.with_copy(&question.copy, |copy| copy.judge(question)) {
             Some(Verdict::Current) => true,
-            Some(Verdict::NeedsLook) => processes().is_some_and(|ids| self.verify(question, &ids)),
+            Some(Verdict::NeedsLook) => may_look && self.verify(question),
             None => false,
         }
     }
 
-    fn verify(&self, question: &Question, processes: &[u32]) -> bool {
+    fn verify(&self, question: &Question) -> bool {
         self.look_at(&question.copy, |copy| {
             let is_current = copy.quiet.take().is_some_and(|quiet| {
-                copy.base == question.base && copy.index.verify(processes, quiet.unverified)
+                copy.base == question.base && copy.index.verify(quiet.unverified)
             });
             if is_current {
                 copy.quiet = Some(Quiet::new(question.circumstances.clone(), question.cpu_time_us));

@@ -19,7 +19,6 @@ use crate::{
         quiet::Quiet,
         table::NodeHomes,
         turns::Turns,
-        unchanged::FaultReaders,
         writes::{EarlyRound, WrittenHomes},
     },
     node::FULL_PASS_PAUSE,
@@ -108,7 +107,6 @@ pub(crate) struct Serving {
     /// None if the kernel reports no changes, so that each round walks through its HOME.
     pub(crate) watcher: Option<Watcher>,
     pub(super) written: Arc<WrittenHomes>,
-    pub(super) fault_readers: FaultReaders,
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
     pub(crate) readers: Readers,
@@ -134,7 +132,6 @@ impl Serving {
             indexes: Mutex::default(),
             watcher: watcher.ok(),
             written: Arc::default(),
-            fault_readers: FaultReaders::default(),
             key: Mutex::default(),
             readers: Readers::default(),
             downloads: Mutex::default(),
