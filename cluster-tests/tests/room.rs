@@ -194,7 +194,7 @@ fn a_log_keeps_only_its_last_lines_while_the_reserve_is_in_use() {
 }
 
 #[test]
-fn slow_an_agent_continues_on_a_nearly_full_keeper() {
+fn slow_a_failover_onto_a_nearly_full_keeper_deletes_no_earlier_state() {
     let mut cluster = on_small_disks(3);
     let own = host_of(&cluster.agent("f/a"));
     let hourly = hourly_state(&cluster);
@@ -204,11 +204,17 @@ fn slow_an_agent_continues_on_a_nearly_full_keeper() {
     let store = cluster.folder(keeper, "fleets").join(".homes/f/a");
     fs::hard_link(store.join("copy/large"), store.join(format!("points/{hourly}/large"))).unwrap();
     cluster.leave_free(6 - keeper - own, "fleets", 60);
-    cluster.leave_free(keeper, "fleets", 30);
+    let ballast = cluster.leave_free(keeper, "fleets", 30);
     await_status(&cluster, "copy of f/a 30", true);
     cluster.power_off(own);
+    until(90, "a refused start with the way out", || {
+        cluster.cli(&["agent", "get", "f/a"]).out.contains("--earlier-states").then_some(())
+    });
+    assert!(store.join(format!("points/{hourly}/large")).exists());
+    fs::remove_file(ballast).unwrap();
     assert_eq!(cluster.wait_ready("f/a", 2, 90), keeper);
     cluster.ok(&["agent", "exec", "f/a", "--", "test", "-s", "large"]);
+    assert!(store.join(format!("points/{hourly}/large")).exists());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     os::unix::fs::MetadataExt,
+    time::SystemTime,
 };
 
 use super::{HomeStore, StoreError, work::Work};
@@ -40,6 +41,7 @@ impl HomeStore {
         }
         work.discard_leftovers()?;
         work.discard_unlabelled_points()?;
+        work.update_ages(SystemTime::now());
         let trash = self.path("trash");
         work.trash.empty().at(&trash)?;
         // The caller confirms the purge next, so a power cut must not bring the files back.

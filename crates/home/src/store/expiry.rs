@@ -8,7 +8,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use super::{HomeStore, StoreError, Work, retention::LEFT_TIME, unless_missing};
+use super::{HomeStore, StoreError, Work, retention::LEFT_TIME, to_ms, unless_missing};
 use crate::{FileError, Skip, attributes::Kind, error::At, tree::Tree};
 
 /// Another node has got all that the HOME had at this time.
@@ -34,6 +34,11 @@ impl HomeStore {
 
     fn note(&self, name: &str) -> Option<SystemTime> {
         fs::metadata(self.path(name)).and_then(|it| it.modified()).ok()
+    }
+
+    /// Returns the name under which `ages.rs` counts the time since the note [`SUPERSEDED`].
+    pub(super) fn superseded_name(&self) -> Option<String> {
+        self.note(SUPERSEDED).map(|since| format!("{SUPERSEDED}-{}", to_ms(since)))
     }
 
     /// Notes that a round which `began` at this time has sent the whole HOME.
@@ -80,6 +85,9 @@ impl HomeStore {
             return Ok(());
         }
         let mut work = Work::start_unrecovered(self)?;
+        if self.superseded_name().is_none_or(|name| work.update_ages(now).of(&name) < LEFT_TIME) {
+            return Ok(());
+        }
         if self.home.exists() && self.is_all_served(&Skip::default())? && is_unused() {
             work.discard(&self.home)?;
         }

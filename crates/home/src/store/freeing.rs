@@ -12,18 +12,14 @@ use std::{
 use fleet_proto::host::Point;
 use rustix::fs::fstat;
 
-use super::{
-    HomeStore, StoreError,
-    retention::{DAILY, HOURLY, LEFT},
-    work::Work,
-};
+use super::{HomeStore, StoreError, retention::LEFT, work::Work};
 use crate::{
     Skip,
     attributes::{self, Attributes, Kind},
     error::{At, FileError},
     journal,
     left_out::Reason,
-    room::{ENTRY_BYTES, on_disk},
+    room::ENTRY_BYTES,
     tree::{Seen, Tree, split},
 };
 
@@ -80,37 +76,6 @@ impl HomeStore {
     pub fn unshared_copy_bytes(&self) -> u64 {
         let files: Files = self.files_of_copy().unwrap_or_default();
         files.values().filter(|it| it.links == 0).map(|it| it.stored).sum()
-    }
-
-    /// Deletes hourly and daily points, the newest first, until the copy has the room to become the
-    /// HOME. Returns their names. Deletes nothing if deleting them all would not be enough.
-    ///
-    /// A HOME needs its own copy of each file that a point shares.
-    pub fn unshare_copy(&self) -> Result<Vec<String>, StoreError> {
-        let mut work: Work = Work::start(self)?;
-        work.empty_trash()?;
-        let mut files: Files = self.files_of_copy()?;
-        let needed = |files: &Files| -> u64 {
-            files.values().filter(|it| it.links > 0).map(|it| on_disk(it.stored, 1)).sum()
-        };
-        let mut points: Vec<Point> = self.made_points();
-        points.retain(|point| [HOURLY, DAILY].iter().any(|it| point.name.starts_with(it.prefix)));
-        points.sort_by_key(|point| point.at_ms);
-        let mut names: Vec<String> = Vec::new();
-        while needed(&files) > self.room().available(self.purpose) {
-            let Some(Point { name, .. }) = points.pop() else { return Ok(Vec::new()) };
-            let mut shares: bool = false;
-            each_file(&self.state_path(&name), |about| {
-                if let Some(file) = files.get_mut(&about.inode) {
-                    file.links = file.links.saturating_sub(1);
-                    shares = true;
-                }
-            })?;
-            names.extend(shares.then_some(name));
-        }
-        names.iter().try_for_each(|name| work.delete_point(name))?;
-        work.empty_trash()?;
-        Ok(names)
     }
 
     /// Returns the room that the HOME takes without the files in `skip`, in bytes.

@@ -7,8 +7,10 @@
 //! `growth.rs` says how much room an update needs, `freeing.rs` makes room, and `files.rs` lists
 //! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
 //! `own_points.rs` makes points without a copy. `checks.rs` reads files back, and `expiry.rs`
-//! deletes what an agent has left here. `numbers.rs` stores the numbers of a HOME's states.
+//! deletes what an agent has left here. `numbers.rs` stores the numbers of a HOME's states, and
+//! `ages.rs` the running time since each point.
 
+mod ages;
 mod backup;
 mod checks;
 mod erase;

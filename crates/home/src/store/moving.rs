@@ -6,7 +6,7 @@
 use std::{
     fs, io,
     path::PathBuf,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use fleet_proto::{
@@ -99,7 +99,7 @@ impl PointReceiver {
             PointLabel { uid, generation, at_ms, bytes, base: 0, digest: self.digest, is_replaced };
         let made = UNIX_EPOCH + Duration::from_secs(seconds.into());
         self.work.add_point(series.prefix, &self.directory, &label, made)?;
-        self.work.keep_newest(series.prefix, series.count)?;
+        self.work.keep_newest(series, SystemTime::now())?;
         // The next operation deletes what cannot be deleted now.
         let _ = self.work.trash.empty();
         Ok(())

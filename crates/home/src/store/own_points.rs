@@ -14,8 +14,7 @@ use std::{
 use super::{
     HomeLabel, HomeStore, StoreError,
     labels::PointLabel,
-    points::{BYTES_MAX, ENTRIES_MAX, PERIODS},
-    retention::HOURLY,
+    points::{PERIODS, gets_points},
     to_ms,
     work::{NEW, Work},
 };
@@ -24,7 +23,7 @@ use crate::{
     attributes::Kind,
     error::At,
     receiver::{abilities, list},
-    room::Purpose,
+    room::{Purpose, on_disk},
     tree::Tree,
     writer::Writer,
 };
@@ -32,8 +31,10 @@ use crate::{
 /// Reason why a HOME got no point.
 #[derive(Debug, thiserror::Error)]
 pub enum OwnPointError {
-    /// The HOME exceeds the limits of points.
-    #[error("the HOME has more than {BYTES_MAX} bytes or {ENTRIES_MAX} files")]
+    /// The disk lacks the room for the first point.
+    #[error(
+        "the disk has no room for a second copy of the HOME: remove files there, or enlarge it"
+    )]
     TooLarge,
     /// A file cannot be accessed.
     #[error(transparent)]
@@ -44,6 +45,15 @@ pub enum OwnPointError {
     /// The point cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// The result of a walk through a HOME.
+#[derive(Default)]
+struct Survey {
+    /// Number that changes with the HOME.
+    fingerprint: u64,
+    bytes: u64,
+    entries: u64,
 }
 
 impl HomeStore {
@@ -60,19 +70,28 @@ impl HomeStore {
         }
         let mut work = Work::start(&self.writing_for(Purpose::History))?;
         let Some(HomeLabel { uid, generation }) = self.home_label() else { return Ok(()) };
-        let Some(base) = self.fingerprint(skip)? else { return Ok(()) };
+        let Survey { fingerprint: base, bytes, entries } = self.survey(skip)?;
+        if bytes == 0 {
+            return Ok(());
+        }
         let mut made: Option<(PathBuf, u64)> = None;
         for (series, period) in PERIODS {
-            if !work.is_due(series, period, base, now) {
+            if !gets_points(series, bytes, entries) || !work.is_due(series, period, base, now) {
                 continue;
             }
             let (directory, bytes) = match made {
                 Some((point, bytes)) => (work.link(&point, &Skip::default())?, bytes),
                 None => {
+                    let previous: Option<String> = self.newest_periodic_point(uid);
+                    // Otherwise each attempt would write until the disk refuses.
+                    let available: u64 = self.room().available(Purpose::History);
+                    if previous.is_none() && on_disk(bytes, entries) > available {
+                        return Err(OwnPointError::TooLarge);
+                    }
                     let mut source = Source::new(&self.home, skip, uid);
                     source.limits = limits;
                     source.reader = abilities(self);
-                    work.read_home(&source, freezer)?
+                    work.read_home(&source, previous, freezer)?
                 }
             };
             let label = PointLabel {
@@ -84,43 +103,45 @@ impl HomeStore {
                 ..PointLabel::default()
             };
             let name = work.add_point(series.prefix, &directory, &label, now)?;
-            work.keep_newest(series.prefix, series.count)?;
+            work.keep_newest(series, now)?;
             made = Some((self.state_path(&name), bytes));
         }
         Ok(work.empty_trash()?)
     }
 
-    /// Returns a number that changes with the HOME; none if it has no data. This reads no content.
-    fn fingerprint(&self, skip: &Skip) -> Result<Option<u64>, OwnPointError> {
+    fn newest_periodic_point(&self, uid: u32) -> Option<String> {
+        let is_periodic = |name: &str| PERIODS.iter().any(|(it, _)| name.starts_with(it.prefix));
+        let points = self.made_points().into_iter();
+        let points = points.filter(|it| it.uid == uid && is_periodic(&it.name));
+        points.max_by_key(|it| it.at_ms).map(|it| it.name)
+    }
+
+    /// Measures the HOME. This reads no content.
+    fn survey(&self, skip: &Skip) -> Result<Survey, FileError> {
         let mut hasher = DefaultHasher::new();
-        let mut bytes = 0;
-        let mut entries = 0;
-        Tree::new(&self.home).at(&self.home)?.walk(skip, &mut |path, about| {
+        let mut survey = Survey::default();
+        Tree::new(&self.home).at(&self.home)?.walk::<FileError>(skip, &mut |path, about| {
             (path, about.inode, about.size, about.changed_ns).hash(&mut hasher);
-            bytes += if about.kind == Kind::File { about.stored } else { 0 };
-            entries += 1;
-            if bytes > BYTES_MAX || entries > ENTRIES_MAX {
-                return Err(OwnPointError::TooLarge);
-            }
+            survey.bytes += if about.kind == Kind::File { about.stored } else { 0 };
+            survey.entries += 1;
             Ok(())
         })?;
-        Ok((bytes > 0).then(|| hasher.finish()))
+        Ok(Survey { fingerprint: hasher.finish(), ..survey })
     }
 }
 
 impl Work {
-    /// Returns a new directory with the present state of the HOME, and its size in bytes.
+    /// Returns a new directory with the present state of the HOME, and its size in bytes. The
+    /// directory shares its unchanged files with the point `previous`.
     fn read_home(
         &mut self,
         source: &Source<'_>,
+        previous: Option<String>,
         freezer: &dyn Freezer,
     ) -> Result<(PathBuf, u64), OwnPointError> {
-        let mut points = self.store.made_points().into_iter();
-        let previous =
-            points.rfind(|it| it.uid == source.uid && it.name.starts_with(HOURLY.prefix));
         let directory = self.path(NEW);
         match previous {
-            Some(point) => drop(self.link(&self.store.state_path(&point.name), &Skip::default())?),
+            Some(name) => drop(self.link(&self.store.state_path(&name), &Skip::default())?),
             None => fs::create_dir(&directory).at(&directory)?,
         }
         let mut index = Index::default();

@@ -1,6 +1,7 @@
 //! Earlier states of a HOME.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::PathBuf,
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -10,8 +11,9 @@ use fleet_proto::host::Point;
 
 use super::{
     HomeStore, StoreError,
+    ages::Ages,
     labels::{self, PointLabel},
-    retention::{DAILY, HOURLY, LEFT, LEFT_TIME, Series},
+    retention::{DAILY, HOURLY, LEFT, LEFT_TIME, Series, is_from_future},
     to_ms,
     work::Work,
 };
@@ -24,9 +26,19 @@ use crate::{
 /// The points that are made from the copy, each kind with its period.
 pub(super) const PERIODS: [(Series, Duration); 2] =
     [(HOURLY, Duration::from_secs(3600)), (DAILY, Duration::from_secs(24 * 3600))];
-/// Maximum size and number of files of a copy of which points are made.
-pub(super) const BYTES_MAX: u64 = 1 << 30;
-pub(super) const ENTRIES_MAX: u64 = 100_000;
+/// Maximum size and number of files of a HOME that gets hourly points. A larger HOME gets only
+/// daily ones, because each point takes time and up to the HOME's size.
+const HOURLY_BYTES_MAX: u64 = 1 << 30;
+const HOURLY_ENTRIES_MAX: u64 = 100_000;
+
+/// Returns whether a HOME of this size gets points of a series.
+pub(super) fn gets_points(series: Series, bytes: u64, entries: u64) -> bool {
+    series != HOURLY || bytes <= HOURLY_BYTES_MAX && entries <= HOURLY_ENTRIES_MAX
+}
+
+fn is_future(made: SystemTime, now: SystemTime) -> bool {
+    is_from_future(to_ms(made) / 1_000, to_ms(now) / 1_000)
+}
 
 impl HomeStore {
     /// Lists the HOME, the copy and the points, the newest first.
@@ -78,31 +90,31 @@ impl HomeStore {
 
     /// Makes the points of the copy that are due at `now`, and deletes those that are too old.
     ///
-    /// Call this method every few minutes for all agents on the node. It makes no points of copies
-    /// with more than 1 GiB or 100,000 files, and none while the disk lacks the room.
+    /// Call this method every few minutes for all agents on the node. It makes no points while the
+    /// disk lacks the room.
     pub fn update_points(&self, now: SystemTime) -> Result<(), StoreError> {
         if !self.store.exists() {
             return Ok(());
         }
         let mut work = Work::start(self)?;
         let copy = self.copy_label().filter(|it| !it.is_damaged);
-        let copy = copy.filter(|copy| copy.bytes <= BYTES_MAX && copy.entries <= ENTRIES_MAX);
         // A point takes little room at first, but the whole size once all files have changed.
         let available: u64 = self.room().available(Purpose::History);
         let copy: Option<CopyLabel> = copy.filter(|it| on_disk(it.bytes, it.entries) < available);
         for (series, period) in PERIODS {
             if let Some(copy) = &copy
+                && gets_points(series, copy.bytes, copy.entries)
                 && work.is_due(series, period, copy.base, now)
             {
                 work.make_point(series.prefix, copy, now)?;
             }
-            work.keep_newest(series.prefix, series.count)?;
+            work.keep_newest(series, now)?;
         }
         // Without a HOME or a copy here, such a point may be the last state of the HOME.
         if self.copy_label().is_some() || self.home_label().is_some() {
             work.delete_old_left(now)?;
         }
-        work.keep_newest(LEFT.prefix, LEFT.count)?;
+        work.keep_newest(LEFT, now)?;
         work.expire_uploads(now)?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");
@@ -121,8 +133,9 @@ impl HomeStore {
         work.discard_copy()?;
         work.discard_leftovers()?;
         for (series, _) in PERIODS {
-            work.keep_newest(series.prefix, 0)?;
+            work.delete_series(series.prefix, |_| true)?;
         }
+        work.update_ages(SystemTime::now());
         let trash = self.path("trash");
         work.trash.empty().at(&trash)?;
         for directory in [trash, self.path("points"), self.store.clone()] {
@@ -147,13 +160,14 @@ impl Work {
         points
     }
 
-    /// Deletes the points of replaced HOMEs that are too old at `now`.
+    /// Deletes the points of replaced HOMEs that are too old by the calendar and by running time.
     fn delete_old_left(&mut self, now: SystemTime) -> Result<(), StoreError> {
         if self.path(super::expiry::HELD).exists() {
             return Ok(());
         }
+        let ages: Ages = self.update_ages(now);
         for (at, name) in self.series(LEFT.prefix) {
-            if now.duration_since(at).is_ok_and(|age| age > LEFT_TIME) {
+            if now.duration_since(at).is_ok_and(|age| age.min(ages.of(&name)) > LEFT_TIME) {
                 self.delete_point(&name)?;
             }
         }
@@ -169,9 +183,9 @@ impl Work {
         now: SystemTime,
     ) -> bool {
         let has_state = |name: &str| self.store.point_label(name).is_some_and(|it| it.base == base);
-        let Some((at, name)) = self.series(series.prefix).pop() else { return true };
-        now.duration_since(at).unwrap_or(Duration::MAX) >= period
-            && (base == 0 || !has_state(&name))
+        let newest = self.series(series.prefix).into_iter().rfind(|(at, _)| !is_future(*at, now));
+        let Some((at, name)) = newest else { return true };
+        now.duration_since(at).unwrap_or_default() >= period && (base == 0 || !has_state(&name))
     }
 
     pub(super) fn make_point(
@@ -224,14 +238,27 @@ impl Work {
         Ok(name)
     }
 
-    /// Replaced HOMEs have their own `count`, because no later state has their files.
-    pub(super) fn keep_newest(&mut self, prefix: &str, count: usize) -> Result<(), StoreError> {
-        let names = self.series(prefix).into_iter().map(|(_, name)| name);
-        let (replaced, others): (Vec<String>, Vec<String>) =
-            names.partition(|name| self.store.point_label(name).is_some_and(|it| it.is_replaced));
-        for names in [replaced, others] {
-            let excess: usize = names.len().saturating_sub(count);
-            names.iter().take(excess).try_for_each(|name| self.delete_point(name))?;
+    /// Deletes the points of a series beyond its count. Replaced HOMEs have their own count, because
+    /// no later state has their files.
+    pub(super) fn keep_newest(
+        &mut self,
+        series: Series,
+        now: SystemTime,
+    ) -> Result<(), StoreError> {
+        let mut groups: BTreeMap<(bool, bool), Vec<String>> = BTreeMap::new();
+        for (at, name) in self.series(series.prefix) {
+            let is_replaced: bool = self.store.point_label(&name).is_some_and(|it| it.is_replaced);
+            groups.entry((is_replaced, is_future(at, now))).or_default().push(name);
+        }
+        // A step of the clock makes a point early, which must not push the oldest one out.
+        let period = PERIODS.iter().find(|it| it.0 == series).map_or(Duration::ZERO, |it| it.1);
+        let age_min: Duration = period * u32::try_from(series.count).unwrap_or(u32::MAX);
+        let ages: Ages = self.update_ages(now);
+        for names in groups.values() {
+            let excess = names.iter().take(names.len().saturating_sub(series.count));
+            excess
+                .filter(|name| ages.of(name) >= age_min)
+                .try_for_each(|name| self.delete_point(name))?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use fleet_types::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Series {
     pub(super) prefix: &'static str,
-    /// Number of points that a node retains. Replaced HOMEs count apart.
+    /// Number of points that a node retains. Replaced HOMEs and points from the future count apart.
     pub(super) count: usize,
 }
 
@@ -25,6 +25,16 @@ const ALL: [Series; 4] = [HOURLY, DAILY, LEFT, UPGRADE];
 
 /// Time for which a node retains a point of the series [`LEFT`].
 pub(super) const LEFT_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Time by which a point may be ahead of the clock. A point takes a later name if its own is taken,
+/// and the clocks of nodes differ a little.
+const AHEAD_MAX_S: u64 = 600;
+
+/// Returns whether a point was made by a clock that was ahead of the present one. Such points count
+/// apart, because they would otherwise stay the newest, and push all others out.
+pub(super) fn is_from_future(made_s: u64, now_s: u64) -> bool {
+    made_s > now_s.saturating_add(AHEAD_MAX_S)
+}
 
 /// Returns the kind of a point, and the time at which it was made, in seconds since 1970.
 pub(super) fn parse_name(name: &str) -> Option<(Series, u32)> {
@@ -46,7 +56,9 @@ pub fn retained<'a>(points: impl Iterator<Item = &'a Point>, now: Timestamp) -> 
     let mut named: Vec<((Series, u32), &Point)> = named.collect();
     named.sort_by_key(|((series, seconds), _)| (series.prefix, Reverse(*seconds)));
     let mut retained: Vec<&Point> = Vec::new();
-    for of_kind in named.chunk_by(|(one, _), (other, _)| one.0 == other.0) {
+    let group =
+        |(series, seconds): (Series, u32)| (series, is_from_future(seconds.into(), now.0 / 1_000));
+    for of_kind in named.chunk_by(|(one, _), (other, _)| group(*one) == group(*other)) {
         let first = retained.len();
         for ((series, seconds), point) in of_kind {
             let age = Duration::from_secs((now.0 / 1_000).saturating_sub((*seconds).into()));

@@ -77,7 +77,7 @@ impl HomeStore {
         let version = self.version();
         work.delete_series(UPGRADE.prefix, |name| version_in(&points.join(name)) == version)?;
         let name = work.add_point(UPGRADE.prefix, &new, &label, now)?;
-        work.keep_newest(UPGRADE.prefix, UPGRADE.count)?;
+        work.keep_newest(UPGRADE, now)?;
         Ok(name)
     }
 

@@ -138,7 +138,12 @@ fn a_left_home_expires_after_a_week_unless_it_has_writes_of_its_own() {
         if has_own_write {
             overwrite(store.home());
         }
-        for (days, is_unused) in [(0, true), (6, true), (8, false)] {
+        for days in [0, 400] {
+            store.note_superseded(SystemTime::now() + DAY * days, || true).unwrap();
+            assert!(store.home().exists(), "the clock has only stepped");
+        }
+        store.pretend_running(DAY * 8);
+        for (days, is_unused) in [(6, true), (8, false)] {
             store.note_superseded(SystemTime::now() + DAY * days, || is_unused).unwrap();
             assert!(store.home().exists());
         }

@@ -211,27 +211,23 @@ fn only_files_below_home_are_listed_and_removed() {
 
 #[test]
 #[ignore = "needs root"]
-fn only_the_points_that_keep_an_agent_from_starting_are_deleted() {
+fn a_copy_that_lacks_the_room_to_become_the_home_keeps_its_points() {
     on_small_disks(|disk, fixture| {
         fixture.write("memory", "old");
         fixture.sync();
         fixture.store.update_points(SystemTime::now()).unwrap();
-        let old = fixture.store.point_names();
         fixture.write("large", vec![1; 6 * MIB]);
         fixture.sync();
         let store = &fixture.store;
         assert!(store.unshared_copy_bytes() >= 6 << 20);
         store.update_points(SystemTime::now() + std::time::Duration::from_secs(4_000)).unwrap();
         assert_eq!(store.unshared_copy_bytes(), 0);
-        assert!(store.unshare_copy().unwrap().is_empty(), "the disk has room");
+        let points: Vec<String> = store.point_names();
 
         leave(disk, 4);
-        fs::hard_link(fixture.copy().join("large"), disk.root().join("other")).unwrap();
-        assert!(store.unshare_copy().unwrap().is_empty(), "no deletion would help");
-        fs::remove_file(disk.root().join("other")).unwrap();
         assert_refused(disk, || store.install("copy", fixture.label(2)));
-        assert_eq!(store.unshare_copy().unwrap().len(), 1);
+        assert_eq!(store.point_names(), points);
+        store.remove_points().unwrap();
         store.install("copy", fixture.label(2)).unwrap();
-        assert_eq!(store.point_names(), old);
     });
 }

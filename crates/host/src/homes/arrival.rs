@@ -136,7 +136,16 @@ impl NodeHomes {
             Start::Home | Start::Empty => return Ok(()),
         };
         self.reread(agent);
-        prepared.map_err(|error| refused(format!("its earlier HOME cannot be used: {error}")))
+        prepared.map_err(|error| {
+            let mut why: String = format!("its earlier HOME cannot be used: {error}");
+            // A HOME needs its own copy of each file that an earlier state shares.
+            if error.lacks_room() && !self.of(agent).point_names().is_empty() {
+                why += &format!(
+                    "; or give up its earlier states with `agent home remove {agent} --earlier-states`"
+                );
+            }
+            refused(why)
+        })
     }
 
     /// Returns whether the node has yet to fetch the agent's HOME from another node.
@@ -160,17 +169,7 @@ impl NodeHomes {
 
     fn install_copy(&self, agent: &AgentId, label: HomeLabel) -> Result<(), StoreError> {
         let store: HomeStore = self.of(agent).writing_for(Purpose::Start);
-        let replaced: Option<String> = match store.install("copy", label) {
-            Err(error) if error.lacks_room() => {
-                let states: Vec<String> = store.unshare_copy()?;
-                if states.is_empty() {
-                    return Err(error);
-                }
-                tracing::warn!(%agent, ?states, "deleted earlier states, because the agent had no room to start");
-                store.install("copy", label)?
-            }
-            installed => installed?,
-        };
+        let replaced: Option<String> = store.install("copy", label)?;
         tracing::info!(%agent, ?replaced, "the agent continues with a copy of its HOME");
         Ok(())
     }
