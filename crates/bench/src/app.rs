@@ -87,5 +87,8 @@ pub(crate) fn start(cluster: Cluster, command: &[&str]) -> Result<(Cluster, Clie
     }
     let mut roots: RootCertStore = RootCertStore::empty();
     roots.add(made.cert.der().clone())?;
-    Ok((cluster, ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()))
+    Ok((
+        cluster,
+        fleet_client::tls::client_builder().with_root_certificates(roots).with_no_client_auth(),
+    ))
 }

@@ -34,7 +34,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Cluster {
     binary: PathBuf,
     daemons: Vec<Option<Daemon>>,
-    guards: Vec<Keeper>,
+    /// Keeps the guards running.
+    _guards: Vec<Keeper>,
     identity: Identity,
     /// Comes last, so that the processes end before their files are removed.
     dir: TempDir,
@@ -74,7 +75,7 @@ impl Cluster {
         }
         let stored = Context::load(&context)?;
         let identity = stored.identity(&context)?;
-        let cluster = Self { binary: binary.to_owned(), daemons, guards, identity, dir };
+        let cluster = Self { binary: binary.to_owned(), daemons, _guards: guards, identity, dir };
         let (all, first) = (usize::from(NODES), cluster.channel(0)?);
         until(|| async { Ok(cluster.voters(&first).await.filter(|n| *n == all)) }).await?;
         let leader = cluster.leader().await?;
