@@ -48,9 +48,6 @@ pub(crate) const RULES_OF_SECRET_CHANGES: u32 = 8;
 /// it is.
 pub(crate) const RULES_OF_JOINED_CHANGES: u32 = 8;
 
-/// First version that can read [`Operation::NoteBackup`](crate::Operation::NoteBackup).
-pub(crate) const RULES_OF_BACKUPS: u32 = 8;
-
 /// First version in which a new agent inherits the HOME of a deleted agent from any node, and in
 /// which a fence says until when its agents may have run. It can also read
 /// [`Operation::ReportHomesLost`](crate::Operation::ReportHomesLost) and purges.
@@ -81,9 +78,6 @@ pub(crate) const RULES_OF_SEPARATION: u32 = 10;
 
 /// First version that stores webhooks and their counts, and whose listeners know stored paths.
 pub(crate) const RULES_OF_WEBHOOKS: u32 = 10;
-
-/// First version that stores prices, usage by model and by month, and the limits of a `Quota`.
-pub(crate) const RULES_OF_BILLS: u32 = 10;
 
 /// First version that stores the bounds and defaults of fleets, and whose hosts purge fleets.
 pub(crate) const RULES_OF_BOUNDS: u32 = 10;
@@ -126,9 +120,6 @@ pub(crate) const RULES_OF_OUTCOMES: u32 = 12;
 /// First version that orders the applies of a fleet, and that stores a fleet's number of shares
 /// and the behaviours of release 0.4.0.
 pub(crate) const RULES_OF_CLAIMS: u32 = 12;
-
-/// First version in which a claim stores the parts that its manifest states.
-pub(crate) const RULES_OF_CLAIMED_PARTS: u32 = 13;
 
 /// First version that lists the whole copies of each HOME, and stores the revocation of a lease.
 pub(crate) const RULES_OF_COPY_LISTS: u32 = 13;

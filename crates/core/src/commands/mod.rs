@@ -219,7 +219,7 @@ pub enum Operation {
     EndCertificates(EndCertificates),
     /// Switches the separation of fleets on or off.
     SeparateFleets(SeparateFleets),
-    /// Switches behaviours of release 0.3.0 on or off.
+    /// Switches behaviours of earlier releases on or off. Only old logs have this command.
     SetCompatibility(SetCompatibility),
     /// See [`SetSite`].
     SetSite(SetSite),

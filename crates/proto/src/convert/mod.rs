@@ -9,7 +9,6 @@ pub mod bot_tools;
 pub mod bots;
 pub mod bounds;
 pub mod change;
-pub mod compatibility;
 pub mod compressed_files;
 pub mod condition;
 mod config_text;

@@ -48,7 +48,7 @@ pub fn operations() -> Vec<Op> {
         }
         Some(operation)
     });
-    let reports = [(usage(), false), (usage().basic(), true), (usage().basic(), false)]
+    let reports = [(usage(), false), (usage(), true)]
         .map(|(it, keeps_months)| Op::RecordUsage(RecordUsage { usage: vec![it], keeps_months }));
     of_fleets.chain(reports).collect()
 }

@@ -70,7 +70,6 @@ impl World {
             now: self.calendar,
             steady_ms: self.now_ms + if counts_steps { self.skipped_ms } else { 0 },
             failing_ms: FAILING_MS,
-            is_stored: true,
             service: &|agent| self.service(agent),
             setbacks: &BTreeMap::new(),
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use fleet_client::{Identity, connect_node};
+use fleet_core::rules::OLDEST_PEER;
 use fleet_host::rules::{Grant, LeaseListener};
 use fleet_proto::{
     error::reason,
@@ -142,7 +143,7 @@ impl ScriptedHost {
                 .collect(),
             installed: self.installed(),
             version: env!("CARGO_PKG_VERSION").into(),
-            rules: fleet_core::RULES,
+            rules: if self.sickness().is_outdated { OLDEST_PEER - 1 } else { fleet_core::RULES },
             capacity: Some(Resources {
                 memory_bytes: 64 << 30,
                 cpu_millis: 16_000,

@@ -26,6 +26,8 @@ pub struct Sickness {
     pub is_disk_full: bool,
     /// The host reports its disk, and neither renews its lease nor registers.
     pub is_disk_read_only: bool,
+    /// The host registers as one of a release before the oldest peer.
+    pub is_outdated: bool,
     /// Reported duration of a sync, in milliseconds.
     pub sync_ms: u64,
 }

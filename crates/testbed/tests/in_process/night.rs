@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fleet_core::{Command, NodeReport, Operation, RegisterNode, rules::OLDEST_PEER};
 use fleet_proto::{
     lease::{ReportFaultRequest, lease_service_client::LeaseServiceClient},
     v1::{
@@ -136,6 +137,33 @@ fn a_provider_that_no_node_reaches_is_named_before_any_call() {
         assert_eq!(bed.problem("NODE_SICK").await, None);
         bed.node(3).set_sickness(Sickness::default());
         soon("end", || async { bed.problem("ROUTE_BROKEN").await.is_none().then_some(()) }).await;
+    });
+}
+
+/// A cold upgrade has missed the worker, whose daemon still renews its lease.
+#[test]
+fn a_node_before_the_oldest_peer_loses_its_agents_and_is_named_with_the_way_out() {
+    with_agent(async |bed| {
+        bed.node(2).set_sickness(Sickness { is_outdated: true, ..Sickness::default() });
+        let raft = bed.node(1).key_replacement().raft;
+        let node = raft.read(|state| state.nodes().values().nth(1).cloned()).unwrap();
+        let report = NodeReport { rules: OLDEST_PEER - 1, ..node.report.unwrap() };
+        let register =
+            RegisterNode { node: node.id, storage: node.storage, held: Some(node.epoch), report };
+        let command = Command {
+            at: fleet_runtime::clock::now(),
+            request: None,
+            operation: Operation::RegisterNode(register),
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+        };
+        raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap()[0]
+            .clone()
+            .unwrap();
+        await_problem(&bed.admin(), "NODE_REFUSED", "install the version of the voters").await;
+        await_problem(&bed.admin(), "NODE_FENCED", "").await;
+        assert_ne!(bed.wait_ready("f/a").await, 2);
     });
 }
 

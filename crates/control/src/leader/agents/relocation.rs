@@ -42,7 +42,6 @@ fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisi
         now: clock::cluster_now(),
         steady_ms: clock::raw_ms(),
         failing_ms: leader.timers.failing_after_ms,
-        is_stored: true,
         service: &|agent| service(leader, state, agent),
         setbacks: &leader.copies.ways().setbacks,
     };

@@ -6,7 +6,7 @@ use fleet_types::{GrantName, TokenId, limits::GRANTS_MAX};
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Grant, GrantRole},
+    model::Grant,
     rejection::Rejection,
     rules::RULES_OF_GRANTS,
     state::State,

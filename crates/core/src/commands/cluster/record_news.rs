@@ -6,7 +6,6 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{EventKind, NodeNews},
     rejection::Rejection,
-    rules::RULES_OF_NEWS,
     state::State,
 };
 
@@ -32,6 +31,7 @@ mod tests {
     use super::*;
     use crate::{
         commands::{Operation, RegisterNode, apply_by},
+        rules::RULES_OF_NEWS,
         tests::fixtures::{Size, cluster, command},
     };
 

@@ -5,7 +5,7 @@ use fleet_types::Timestamp;
 use crate::{
     commands::{Apply, Context, Outcome},
     rejection::Rejection,
-    rules::{RULES_OF_BACKUPS, RULES_OF_CORRECTED_CLOCKS},
+    rules::RULES_OF_CORRECTED_CLOCKS,
     state::State,
 };
 
@@ -56,7 +56,9 @@ mod tests {
     #[test]
     fn a_backup_replaces_the_note_of_a_clock_that_was_ahead() {
         let ahead = NOW.plus_ms(1_000_000);
-        for (rules, expected) in [(RULES_OF_BACKUPS, ahead), (RULES_OF_CORRECTED_CLOCKS, NOW)] {
+        for (rules, expected) in
+            [(RULES_OF_CORRECTED_CLOCKS - 1, ahead), (RULES_OF_CORRECTED_CLOCKS, NOW)]
+        {
             let (mut state, _) = with_nodes(1);
             for at in [ahead, NOW] {
                 let context = Context { rules, revision: fleet_types::Revision(2_000), at };

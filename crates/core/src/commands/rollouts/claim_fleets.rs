@@ -29,7 +29,6 @@ use crate::{
     commands::{Apply, Command, Context, Operation, Outcome},
     model::{Claim, ClaimedPart, Tenancy},
     rejection::{FleetRejection, Rejection},
-    rules::RULES_OF_CLAIMED_PARTS,
     state::State,
 };
 
@@ -217,7 +216,7 @@ mod tests {
     fn fate_of_first(manifests: &[&WantedClaim]) -> [u64; 2] {
         let mut state = State::default();
         for (revision, wanted) in (1..).map(Revision).zip(manifests) {
-            let context = Context { rules: RULES_OF_CLAIMED_PARTS, revision, at: Timestamp(0) };
+            let context = Context { rules: crate::RULES, revision, at: Timestamp(0) };
             let command = ClaimFleets { claims: [WantedClaim::clone(wanted)].into() };
             command.apply(&mut state, context).unwrap();
         }

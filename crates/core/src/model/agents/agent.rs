@@ -8,10 +8,7 @@ use fleet_types::{
     limits::STOPPED_PER_REQUEST,
 };
 
-use crate::{
-    model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants},
-    rules::RULES_OF_RESTING,
-};
+use crate::model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants};
 
 /// Specification of an agent, as its owner stated it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +148,7 @@ impl AgentSpec {
         self.idle == Some(Idle::Stop) && self.bot.as_deref().is_none_or(Bot::is_called_by_cluster)
     }
 
-    /// Returns whether the agent has a setting that older hosts than [`RULES_OF_RESTING`] ignore.
+    /// Returns whether the agent has a setting for resting that came with release 0.7.0.
     pub fn uses_resting(&self) -> bool {
         self.idle == Some(Idle::Stop)
             || self.idle_after_seconds > 0

@@ -110,12 +110,6 @@ impl Models {
             _ => self.defaults.allowed_hosts.as_ref(),
         }
     }
-
-    /// Returns whether the defaults or the bounds have allowed hosts.
-    pub(crate) fn names_hosts(&self) -> bool {
-        self.defaults.allowed_hosts.is_some()
-            || self.bounds.as_ref().is_some_and(|it| it.allowed_hosts.is_some())
-    }
 }
 
 impl Fleet {

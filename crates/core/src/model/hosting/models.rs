@@ -96,21 +96,6 @@ impl Models {
         needed_if(self.trials_ignore_chats || skips_fallbacks, RULES_OF_SETTINGS_AS_KEYS)
     }
 
-    /// Returns whether a route states its provider.
-    pub fn names_providers(&self) -> bool {
-        self.routes.values().any(|route| !route.options.provider.is_empty())
-    }
-
-    /// Returns whether a route has an optional setting.
-    pub fn has_route_options(&self) -> bool {
-        self.routes.values().any(|route| route.options != RouteOptions::default())
-    }
-
-    /// Returns whether a route carries TCP, or states that its server is idempotent.
-    pub fn has_tcp_or_idempotent_route(&self) -> bool {
-        self.routes.values().any(|route| route.api == ModelApi::Tcp || route.options.idempotent)
-    }
-
     /// Returns the routes that lead to any server of HTTP or TCP, and to no model.
     pub fn plain_routes(&self) -> impl Iterator<Item = (&RouteName, &ModelRoute)> {
         self.routes.iter().filter(|(_, route)| route.is_plain())

@@ -134,18 +134,4 @@ impl Usage {
     pub fn rows(&self) -> usize {
         self.runs.iter().map(|(_, tally)| 1 + tally.lines.len()).sum()
     }
-
-    /// Returns only the numbers that voters without `RULES_OF_BILLS` can store.
-    #[must_use]
-    pub fn basic(&self) -> Self {
-        let basic = |all: TokenCounts| TokenCounts {
-            cache_write: 0,
-            estimated_output: 0,
-            cost: 0,
-            priced_calls: 0,
-            ..all
-        };
-        let runs = self.runs.iter().map(|(run, tally)| (*run, basic(tally.total).into()));
-        Self { day: self.day, agent: self.agent.clone(), runs: runs.collect() }
-    }
 }

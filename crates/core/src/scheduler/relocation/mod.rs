@@ -58,8 +58,6 @@ pub struct Facts<'a> {
     pub steady_ms: u64,
     /// Time for which an agent must fail until it tries another node, in milliseconds.
     pub failing_ms: u64,
-    /// False while a voter of an earlier release keeps the log from storing troubles.
-    pub is_stored: bool,
     /// Returns whether an agent serves now.
     pub service: &'a dyn Fn(&Agent) -> Service,
     /// The setbacks that the log should have.
@@ -257,8 +255,7 @@ impl Relocation {
                 search.blamed.contains(&node.id) && !has_known_fault(node, search, facts.now)
             };
             let failed = cured.iter().filter(|(_, search)| blames(search)).map(|(agent, _)| *agent);
-            let mut set: SetBans = bans::renew(node, failed, facts.now);
-            set.counts.retain(|_| facts.is_stored);
+            let set: SetBans = bans::renew(node, failed, facts.now);
             (set.bans != node.health.bans || set.counts != node.health.ban_counts).then_some(set)
         };
         state.nodes().values().filter_map(change).collect()
@@ -270,6 +267,6 @@ impl Decisions {
         self.failures.holds_balance |= record.holds_balance(facts);
         self.failures.spared.extend(record.has_fled().then(|| agent.id.clone()));
         self.is_waiting |= record.awaits_time(facts);
-        self.notes.extend(note(agent, record, facts).filter(|_| facts.is_stored));
+        self.notes.extend(note(agent, record, facts));
     }
 }

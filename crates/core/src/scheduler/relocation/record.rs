@@ -81,7 +81,7 @@ impl Record {
         let is_open = agent.placement.as_ref().is_some_and(|placement| {
             !placement.is_trial_over && facts.since(placement.placed) < facts.rest_ms()
         });
-        record.is_on_trial = is_open && facts.is_stored && has_moved(agent);
+        record.is_on_trial = is_open && has_moved(agent);
         if let Some(stored) = agent.failure() {
             record.is_on_trial &= stored.node == record.failure.node;
             record.failure.clone_from(stored);
@@ -143,8 +143,6 @@ impl Record {
             Service::AwaitsReply if self.failure.symptom == Symptom::Messages => {
                 Service::Fails(Symptom::Messages)
             }
-            // Without the log, a move would hide the fault until the next messages.
-            Service::Fails(Symptom::Messages) if !facts.is_stored => Service::Suspect,
             service => service,
         };
         if self.service == Service::Serves {

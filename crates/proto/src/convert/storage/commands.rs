@@ -3,6 +3,7 @@
 use fleet_core as core;
 use fleet_types::{AgentId, Epoch, FleetName, Generation, NodeId, PortBlock, Revision, Timestamp};
 
+use super::old_settings;
 use super::{
     backups,
     moves::{get_moves, put_awaited, put_moves},
@@ -10,7 +11,6 @@ use super::{
     secret_commands::*,
     *,
 };
-use crate::convert::compatibility;
 use crate::storage as wire;
 
 pub(super) fn put_agent_ref(id: &AgentId) -> wire::AgentRef {
@@ -190,7 +190,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
         Op::SeparateFleets(o) => Wire::SeparateFleets(o.is_on),
-        Op::SetCompatibility(o) => Wire::SetCompatibility(compatibility::put_command(o)),
+        Op::SetCompatibility(o) => Wire::SetCompatibility(old_settings::put_command(o)),
         Op::RecordAccess(_) => Wire::RecordAccess(wire::RecordAccess {}),
         Op::RecordUsage(o) => Wire::RecordUsage(super::usage::put_record_usage(o)),
         Op::RequestBackup(o) => Wire::RequestBackup(backups::put_request(o)),
@@ -660,7 +660,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         }
         Wire::EndCertificates(_) => Op::EndCertificates(core::commands::EndCertificates),
         Wire::SeparateFleets(is_on) => Op::SeparateFleets(core::commands::SeparateFleets { is_on }),
-        Wire::SetCompatibility(o) => Op::SetCompatibility(compatibility::get_command(o)),
+        Wire::SetCompatibility(o) => Op::SetCompatibility(old_settings::get_command(o)),
         Wire::RecordAccess(_) => Op::RecordAccess(core::commands::RecordAccess),
         Wire::RecordUsage(o) => Op::RecordUsage(super::usage::get_record_usage(&o)?),
         Wire::RevokeToken(token) => {

@@ -18,6 +18,7 @@ mod keys;
 mod models;
 mod moves;
 mod notifiers;
+mod old_settings;
 mod records;
 mod replacements;
 mod reseal;

@@ -9,8 +9,8 @@ use fleet_types::{
 };
 use prost::Message;
 
+use super::old_settings;
 use super::*;
-use crate::convert::compatibility;
 use crate::storage as wire;
 
 pub(super) fn put_move_policy(policy: core::MovePolicy) -> wire::MovePolicy {
@@ -619,7 +619,7 @@ pub fn encode_record(record: &core::Record) -> Vec<u8> {
             placement: Some(put_placement_policy(&c.placement)),
             backed_up_ms: c.backed_up.0,
             separates_fleets: c.separates_fleets,
-            compatibility: compatibility::put(c.compatibility),
+            compatibility: old_settings::put(c.compatibility),
             certificates_ended_ms: c.certificates_ended.map_or(0, |at| at.0),
             recovery: c.recovery.number,
             awaited_nodes: c.recovery.awaited.iter().map(|node| node.0).collect(),
@@ -709,7 +709,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
             created: Timestamp(c.created_ms),
             backed_up: Timestamp(c.backed_up_ms),
             separates_fleets: c.separates_fleets,
-            compatibility: compatibility::get(c.compatibility.unwrap_or_default()),
+            compatibility: old_settings::get(c.compatibility.unwrap_or_default()),
             certificates_ended: Some(Timestamp(c.certificates_ended_ms)).filter(|at| at.0 > 0),
             recovery: core::Recovery {
                 number: c.recovery,

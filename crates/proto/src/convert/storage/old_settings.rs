@@ -1,4 +1,4 @@
-//! Converts the settings for compatibility.
+//! Converts the settings of releases up to 0.7.0, which only old records and old log entries have.
 
 use fleet_core::{commands::SetCompatibility, model::Compatibility};
 
