@@ -29,12 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::host::versions::Software;
-use crate::{
-    access::{Answers, logs::blocking},
-    assignments::freshness::AssignError,
-    backup,
-    host::Host,
-};
+use crate::{access::logs::blocking, assignments::freshness::AssignError, backup, host::Host};
 
 /// Observations sent in one message.
 const OBSERVATIONS_PER_MESSAGE: usize = 500;

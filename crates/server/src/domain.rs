@@ -10,7 +10,6 @@ use fleet_client::{GrantToken, is_unanswered};
 use fleet_control::proposer::not_leader;
 use fleet_ingress::webhooks::{DomainSource, Logins};
 use fleet_proto::{
-    error::reason,
     host::{
         BeginLoginRequest, EndLoginRequest, FinishLoginRequest, GetChallengeRequest,
         GetSiteRequest, GetSiteResponse, site_service_client::SiteServiceClient,
@@ -23,7 +22,7 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
-use tonic::{Code, Response, Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use crate::access::Routes;
 

@@ -163,7 +163,7 @@ impl LeaderLink {
     }
 
     async fn commit(&self, request: RecordAccessRequest) -> Result<(), Status> {
-        let (raft, proposer) = self.voter()?;
+        let (_, proposer) = self.voter()?;
         let subjects = request.subjects.into_iter().collect();
         let fields = request.fields.into_iter().collect();
         let note = AuditNote::new(&request.caller, &request.action, &subjects, &fields);

@@ -15,7 +15,7 @@ use fleet_proto::host::{
 };
 use fleet_types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use super::ports::try_ports;
 

@@ -12,7 +12,7 @@ pub use fleet_runtime::clock::TOLERANCE_MS as CLOCK_TOLERANCE_MS;
 use fleet_types::{HostPort, NodeId, Timestamp};
 use futures::future::join_all;
 use tokio::{net::TcpStream, time::timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// Most addresses that a node tries for one call.
 pub const ADDRESSES_MAX: usize = 64;

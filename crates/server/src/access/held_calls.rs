@@ -11,7 +11,7 @@ use fleet_proto::{
     v1::{Bot, Conversation, Member},
 };
 use fleet_types::{AgentId, NodeId};
-use tonic::{Code, Response, Status, transport::Channel};
+use tonic::{Response, Status, transport::Channel};
 
 use super::Agents;
 

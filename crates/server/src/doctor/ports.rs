@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpListener},
 };
 
-use fleet_client::{Identity, JoinError, OTHER_NODE, Token, check_join};
+use fleet_client::{Identity, OTHER_NODE, Token, check_join};
 use fleet_control::{
     data_dir::{DataDir, DataDirError, NodeFile},
     network::{
@@ -16,7 +16,6 @@ use fleet_control::{
 };
 use fleet_core::NodeAddress;
 use fleet_proto::{
-    error::reason,
     host::Echoed,
     v1::{CheckJoinResponse, Member},
 };

@@ -14,7 +14,7 @@ use fleet_proto::host::{
     GetReadinessRequest, GetReadinessResponse, machine_service_client::MachineServiceClient,
 };
 use fleet_types::HostPort;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::Finding;
 

@@ -11,7 +11,6 @@ use fleet_core::{
 };
 use fleet_mutants::{Mutant, planted};
 use fleet_runtime::clock;
-use fleet_types::Timestamp;
 use tonic::Code;
 
 use crate::{

@@ -14,7 +14,7 @@ use fleet_types::{TaskId, Timestamp};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{cron::Times, group_of, members};
+use super::{cron::Times, members};
 use crate::{
     auth::sealing::keyed_number,
     leader::{

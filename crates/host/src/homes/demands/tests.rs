@@ -1,7 +1,6 @@
 //! Tests of "copy now and wait", with keepers that the test answers for, on a paused clock.
 
-use fleet_proto::{convert::host::agent_key, host::Keeper, lease::RenewRequest};
-use fleet_types::Epoch;
+use fleet_proto::{convert::host::agent_key, host::Keeper};
 use futures::FutureExt;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -9,7 +8,6 @@ use tokio::{
 };
 
 use super::*;
-use crate::lease::renewal::LeaseListener;
 
 const LIMIT: Duration = Duration::from_secs(10);
 

@@ -40,7 +40,7 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, Interval, sleep_until},
 };
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use super::{
     changes::{ChangeQueue, members},

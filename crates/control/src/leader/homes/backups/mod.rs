@@ -26,7 +26,7 @@ use fleet_runtime::clock;
 use fleet_types::{NodeId, Revision, limits::ASSIGNMENT_BYTES_MAX};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use crate::leader::{
     Leader,

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fleet_client::Identity;
 use fleet_home::permission::Permission;
 use fleet_proto::host::{
     AgentKey, BackUpHomesRequest, BackUpHomesResponse, BackedUpHome, DropBackupFilesRequest,

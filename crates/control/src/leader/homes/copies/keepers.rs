@@ -16,7 +16,7 @@ use fleet_core::{
 use fleet_home::permission::{self, Permission};
 use fleet_proto::{
     convert::host::state_number,
-    host::{HomeReport, HomeSource, StateNumber},
+    host::{HomeReport, HomeSource},
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Generation, NodeId, Timestamp};

@@ -9,7 +9,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId};
 
-use super::{Inner, home_source, keepers::given_up};
+use super::{Inner, home_source};
 
 /// The copies that each node is to keep.
 pub(super) type Orders = BTreeMap<NodeId, BTreeMap<AgentId, Arc<KeptCopy>>>;
