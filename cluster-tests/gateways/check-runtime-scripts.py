@@ -168,6 +168,7 @@ def check_scenes(home: Path, tuning: str, expected: dict[str, object]) -> None:
 
 
 ROUTE: str = "http://127.0.0.1:7403/models/main"
+ADMITTED: str = "admitted with commands"
 WITH_PARTS: dict[str, object] = {
     # Three configurations on two nodes. Equal numbers stand for equal hashes.
     "migrations": [0, 1, 2, 0, 1, 2],
@@ -180,6 +181,7 @@ WITH_PARTS: dict[str, object] = {
     ],
     "breaker": [False, False, True],
     "slack": ["copy 200", "ack a", "turn b before its ack", "ack b", "ack c"],
+    "discord": [ADMITTED, ADMITTED, "refused", "refused", "agent:main:bound"],
 }
 # An OpenClaw that does better than this may no longer need the part.
 WITHOUT_PARTS: dict[str, object] = {
@@ -190,6 +192,7 @@ WITHOUT_PARTS: dict[str, object] = {
     "telegram": ["poll 8", "spool 8", "poll 9", "spool 9", "poll 10"],
     "breaker": [True, True, True],
     "slack": ["ack a", "ack b", "ack c"],
+    "discord": [ADMITTED, ADMITTED, ADMITTED, "refused", "agent:main:bound"],
 }
 
 

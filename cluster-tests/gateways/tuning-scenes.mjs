@@ -118,6 +118,36 @@ async function slack() {
 }
 
 /**
+ * Returns what the plugin allows an invited sender, an invited one whose direct chat has a session
+ * binding, a removed one with a binding, and a stranger. Then asks which session the second gets.
+ * @returns {Promise<string[]>}
+ */
+async function discord() {
+  const plugin = "extensions/discord/dist/.setup";
+  const check = await load(`${plugin}/message-handler.preflight-*`, "resolveDiscordDmPreflightAccess");
+  const register = await load("session-binding-service-*.mjs", "registerSessionBindingAdapter");
+  const createResolver = await load("channel-ingress-runtime-*.mjs", "createChannelIngressResolver");
+  const { setDiscordRuntime } = await import(`${DIST}/extensions/discord/dist/runtime-setter-api.js`);
+  setDiscordRuntime({ channel: { inbound: { ingress: { createResolver } } } });
+  const account = { channel: "discord", accountId: "default" };
+  const binding = { bindingId: "1", targetSessionKey: "agent:main:bound", targetKind: "session", status: "active" };
+  const resolveByConversation = (conversation) =>
+    ["user:2", "user:3"].includes(conversation.conversationId) ? { ...binding, conversation } : null;
+  register({ ...account, listBySession: () => [], resolveByConversation });
+  const preflight = { accountId: "default", allowFrom: ["1", "2"], cfg: {}, client: {} };
+  for (const id of ["1", "2", "3", "4"]) {
+    const sender = { id, name: "Ada", tag: "Ada" };
+    const access = await check({ preflight, author: sender, sender, dmPolicy: "allowlist", resolvedAccountId: "default" });
+    note(access ? `admitted ${access.commandAuthorized ? "with" : "without"} commands` : "refused");
+  }
+  const sdk = await import(`${DIST}/plugin-sdk/conversation-binding-runtime.js`);
+  const route = { agentId: "main", sessionKey: "agent:main:main", mainSessionKey: "agent:main:main" };
+  const conversation = { ...account, conversationId: "user:2" };
+  note(sdk.resolveRuntimeConversationBindingRoute({ route, conversation }).route.sessionKey);
+  return steps;
+}
+
+/**
  * Probes a route that gives no answer, and an owner's own server that is down.
  * @returns {Promise<string[]>}
  */
@@ -192,7 +222,7 @@ async function threads() {
 await once(server.listen(new URL(process.env.FLEET_URL).port, "127.0.0.1"), "listening");
 /** @type {Record<string, unknown[]>} */
 const outcomes = {};
-for (const scene of [threads, telegram, breaker, slack, reminders, route, migrations]) {
+for (const scene of [threads, telegram, breaker, slack, discord, reminders, route, migrations]) {
   if (process.argv[3] && process.argv[3] !== scene.name) continue;
   steps = [];
   outcomes[scene.name] = await scene();

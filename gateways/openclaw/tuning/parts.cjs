@@ -109,6 +109,11 @@ const PARTS = {
     ],
   },
 
+  // The plugin admits a sender whose direct chat has a session binding, whatever the allowlist says,
+  // and lets that sender run commands. So removing such a person would not lock the person out.
+  // Routing looks the binding up by itself, so the bindings of admitted senders still apply.
+  discord: { edits: [{ plugin: "discord", text: "const directBindingRecord =", to: "$& null &&" }] },
+
   // A gateway takes `fleet-agents.service` for its own unit, cannot ask systemd for the unit's stop
   // timeout, and assumes 90 s. The host stops the gateway, and waits for 330 s.
   drain: { edits: [{ prefix: "run-", text: "await readSystemdStopTimeout()", to: "null" }] },
