@@ -177,7 +177,7 @@ WITH_PARTS: dict[str, object] = {
     "route": ["https://api.openai.com/v1", f"{ROUTE}/responses", "https://api.openai.com/v1/responses"],
     "telegram": [
         *("poll 0", "spool 7", "copy 503", "copy 401", "copy drop", "copy 200"),
-        *("poll 8", "spool 8", "copy 404", "poll 9", "spool 9", "copy hang"),
+        *("poll 8", "spool 8", "copy 404", "copy 200", "poll 9", "spool 9", "copy hang"),
     ],
     "breaker": [False, False, True],
     "slack": ["copy 200", "ack a", "turn b before its ack", "ack b", "ack c"],

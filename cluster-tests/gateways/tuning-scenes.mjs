@@ -56,7 +56,7 @@ const server = createServer(async (request, response) => {
 async function telegram() {
   const create = await load("telegram-ingress-worker-*.mjs", "createTelegramIngressWorker");
   updates = [7, 8, 9].map((id) => ({ update_id: id }));
-  answers = [503, 401, "drop", 200, 404, "hang"];
+  answers = [503, 401, "drop", 200, 404, 200, "hang"];
   const poller = create({ token: "1:a", apiRoot: process.env.FLEET_URL, initialUpdateId: 7 });
   poller.onMessage(({ type, requestId, update }) => {
     if (type !== "update") return;

@@ -90,12 +90,13 @@ def begin_wait(key: str, guest: str, reason: str = "", answered_at: float = 0) -
 async def call_owner(key: str, wait: Json, call: Json) -> None:
     guest = call["guest"]
     name = read_contact(key).get("name") or call["name"]
-    # A node of release 0.6.0 knows neither label nor link.
-    about = await ask_node("fleet/guest", conversation=key, guest=guest, name=name) or {}
-    if waits().get(key) is not wait or not wait.pop("call", None):
+    about = await ask_node("fleet/guest", conversation=key, guest=guest, name=name)
+    # Without the node's answer, the call stays due, and the next probe repeats it.
+    if not about or waits().get(key) is not wait or not wait.pop("call", None):
         return
-    words = DESK["to_owner"].format(guest=about.get("label") or guest)
-    send_to_owner(f"{words}\n{about.get('link') or key}")
+    words = DESK["to_owner"].format(guest=about["label"])
+    # Only a cluster with a domain has a link to the page.
+    send_to_owner(f"{words}\n{about['link'] or key}")
     # The leader tells only of a wait that is later than all before.
     wait["since_ms"] = max(now_ms(), *(it["since_ms"] + 1 for it in waits().values()))
     save_waits()

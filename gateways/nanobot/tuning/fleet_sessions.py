@@ -94,7 +94,7 @@ def guess_guest(channel: str, place: str) -> Json:
 
 
 def true_guest(key: str, noted: str = "") -> str:
-    """Returns a session's guest. Release 0.5.0 noted the sender of jobs in the guest's place."""
+    """Returns a session's guest. Reads old data: 0.5.0 stored the sender of jobs as the guest."""
     channel, _, place = key.partition(":")
     is_known = noted not in ("", guest_id(channel, JOB_SENDER))
     return noted if is_known else str(guess_guest(channel, place)["guest"])

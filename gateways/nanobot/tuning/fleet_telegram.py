@@ -2,7 +2,7 @@
 
 Polling and webhooks acknowledge after `put` of the update queue. nanobot makes a question of an
 update much later, after downloads and the rest of an album. So the inbox holds the raw update
-until then. Release 0.4.0 kept its waiting messages in the same files.
+until then. Old data opens, too, because release 0.4.0 stored its waiting messages in this form.
 """
 
 import asyncio

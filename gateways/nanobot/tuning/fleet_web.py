@@ -113,7 +113,7 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
             entry = {"id": name, "text": text, "own": False}
             if message.metadata.get(BY_PERSON):
                 entry["is_by_person"] = True
-            # The page of a node of release 0.6.0 shows the notice only as a message.
+            # The page shows the notice in its own place, and does not count it as an answer.
             elif text == BOT.notice:
                 entry["is_notice"] = True
             await self.append(message.chat_id, entry)

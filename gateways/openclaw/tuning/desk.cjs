@@ -40,11 +40,12 @@ const nameIn = (key) => SessionStore.read((store) => {
 async function callOwner(wait) {
   const { id: key, guest, reason } = wait;
   const name = await Promise.resolve(key).then(nameIn).catch(() => "");
-  // A node of release 0.6.0 knows neither label nor link.
   const about = await askNode("fleet/guest", { conversation: key, guest, name });
+  if (!about) throw new Error("the node does not answer");
   if (waits().all.get(key) !== wait) return;
-  const words = DESK.to_owner.replace("{guest}", () => about?.label ?? guest);
-  sendToOwner(`${words}\n${about?.link ?? key}`);
+  const words = DESK.to_owner.replace("{guest}", () => about.label);
+  // Only a cluster with a domain has a link to the page.
+  sendToOwner(`${words}\n${about.link ?? key}`);
   waits().put({ id: key, atMs: nextTimeMs(), guest, reason });
   void askNode("fleet/news");
 }

@@ -22,8 +22,7 @@ function requestCopy(signal) {
   return new Promise((resolve) => {
     const call = request(`${FLEET_URL}/home/sync`, options, (response) => {
       response.resume();
-      // A daemon of an earlier release answers with 404, and a node without a lease with 401.
-      resolve(response.statusCode < 500 && response.statusCode !== 401);
+      resolve(response.statusCode === 200);
     });
     call.on("error", () => resolve(false)).end();
   });

@@ -14,7 +14,7 @@ const { Records } = require("./records.cjs");
  * @property {string} id the key of the session
  * @property {number} atMs
  * @property {string} guest in the spelling for comparisons
- * @property {string[]} answered ids of the last requests whose texts have reached the outbox
+ * @property {string[]} answered ids of sent texts; only records of release 0.5.0 have any
  * @property {number} [answeredMs] time of the owner's last answer
  *
  * @typedef {object} Wait

@@ -108,7 +108,7 @@ async function answer({ op, conversation: key, text, request_id: requestId }) {
   const { guest } = SessionStore.read((store) => store.session(key));
   const takeover = takeovers().all.get(key);
   const id = hash("sha1", `${key} ${requestId || randomUUID()}`);
-  // Release 0.5.0 has kept the ids with the takeover.
+  // `answered` is old data: release 0.5.0 stored the ids with the takeover.
   if (said().all.has(id) || takeover?.answered.includes(id)) return;
   if (op === "answer") {
     if (!takeover) throw new Refusal("not_taken_over", "the bot still answers in this chat");
