@@ -32,6 +32,8 @@ script_tests! {
     the_gate_passes_only_if_each_test_passes_in_time: "python3 -B cluster-tests/gate/test_gate.py",
     a_run_reports_the_truth: "python3 -B cluster-tests/tools/test_runs.py",
     skills_come_from_git_and_clawhub: "python3 -B cluster-tests/clients/skills.py",
+    the_durable_redis_of_the_guide_evicts_nothing:
+        r#""$(cluster-tests/tools/install-databases)/bin/python" cluster-tests/agents/durable_redis.py"#,
     slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
     slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",
     slow_plain_cargo_test_needs_no_root: "cluster-tests/tools/test-without-root",
