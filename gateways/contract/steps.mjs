@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHmac } from "node:crypto";
 import fs from "node:fs";
-import { dirname } from "node:path";
+import { basename, dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { search } from "../../cluster-tests/gateways/history.mjs";
@@ -139,9 +139,11 @@ const OF_FAULTS = {
   health: ({ channel }, health) => (channel.health = health),
   shop_away: ({ stage }, isAway) => (stage.shop.isAway = isAway),
   shop_faults: ({ stage }, faults) => (stage.shop.faults = [...faults]),
-  /** Makes each read of a folder's files fail until `release: files`, also for root. */
-  unreadable({ held, stage }, folder) {
-    const names = fs.readdirSync(folder).filter((it) => it.endsWith(".json"));
+  /** Makes each read of a file, or of a folder's files, fail until `release: files`, also for root. */
+  unreadable({ held, stage }, path) {
+    const isFile = path.endsWith(".json");
+    const folder = isFile ? dirname(path) : path;
+    const names = isFile ? [basename(path)] : fs.readdirSync(folder).filter((it) => it.endsWith(".json"));
     const [place, aside] = [folder, stage.host.work].map((it) => (name) => `${it}/${name}`);
     assert.ok(names.length > 0, "the folder is empty");
     for (const it of names) {

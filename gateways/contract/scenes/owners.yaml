@@ -59,6 +59,37 @@ a takeover and a block outlast the loss of the node:
     - {if: nanobot, home_lacks: [rudeness]}
     - {owner: {op: unblock}, say: Q4, read: Again, request_lacks: rudeness}
 
+a damaged list of blocks holds messages back, until the owner has blocked again:
+  slow: {by: {openclaw: true}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
+  steps:
+    - {guest: Bo, owner: {op: block}, stop: SIGKILL}
+    - {if: openclaw, remove: "{home}/.openclaw/fleet/blocks"}
+    - write: [{by: {nanobot: "{home}/.nanobot/inbox/controls.json", openclaw: "{home}/.openclaw/fleet/blocks/1.json"}}, "{"]
+    - {start: {}, report: &named {damaged_file: {by: {nanobot: .nanobot/inbox/controls.damaged, openclaw: .openclaw/fleet/blocks/1.json}}}}
+    - {say: Q1, guest: Ada}
+    - {say: Q2, pause_s: 5, turns: {"": 0}}
+    # A message outlasts more starts than one that ends its gateway would get.
+    - {if: telegram, service: {unacknowledged: 0}, report: {unanswered: 2}}
+    - each: {of: {by: {nanobot: {by: {telegram: 5, whatsapp_cloud: 1, slack: 1, web: 1, sms: 1}}, openclaw: 1}}, steps: [{stop: SIGKILL, start: {}, report: *named}, {if: telegram, report: {unanswered: 2}}]}
+    - {guest: Bo, owner: {op: block}, report: *named}
+    - remove: {by: {nanobot: "{home}/.nanobot/inbox/controls.damaged", openclaw: "{home}/.openclaw/fleet/blocks/1.json"}}
+    # A service can repeat its message after a kill, and the repeat counts as blocked, too.
+    - {guest: Ada, read: A2, report: {damaged_file: null, left: {blocked: ">0"}}, turns: {Q1: 0}}
+
+an unreadable list of takeovers holds messages back, until it can be read:
+  slow: {by: {openclaw: true}}
+  only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
+  steps:
+    - {say: Q1, read: A1, settle: true, owner: {op: take_over}, stop: SIGKILL}
+    - unreadable: {by: {nanobot: "{home}/.nanobot/inbox/controls.json", openclaw: "{home}/.openclaw/fleet/takeovers"}}
+    - {start: {}, report: {damaged_file: "~(controls|takeovers/.*).json$"}}
+    - {if: nanobot, owner: {op: block, gets: {message: ~rename it}}}
+    - {say: Q2, guest: Bo}
+    - {say: Q3, pause_s: 5, turns: {"": 1}, release: files}
+    - {read: A3, report: {damaged_file: null, left: {taken_over: 1}}}
+    - {guest: Ada, transcript: ["guest: Q1", "bot: A1", "guest: Q2"], owner: {op: hand_back}}
+
 an owner reads a message once, although its turn has run again:
   only: [nanobot]
   steps:

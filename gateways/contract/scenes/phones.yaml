@@ -53,6 +53,16 @@ Twilio's refusal brings back a STOP that an older HOME lacks:
     - {say: START, report: {left: {notice: 1}}}
     - {say: Q4, read: A4, turns: {Q3: 0}}
 
+a damaged list of opt-outs holds messages back, until it is repaired:
+  steps:
+    - {say: STOP, settle: true, stop: SIGKILL}
+    - {rename: ["{home}/.nanobot/inbox/stopped.json", "{home}/sound.json"], write: ["{home}/.nanobot/inbox/stopped.json", "["]}
+    - {start: {}, report: {damaged_file: .nanobot/inbox/stopped.damaged}, forget_sends: true}
+    - {say: Q1, guest: Bo}
+    - {say: Q2, pause_s: 3, turns: {"": 0}, service: {sends: 0, unacknowledged: 2}}
+    - {rename: ["{home}/sound.json", "{home}/.nanobot/inbox/stopped.json"], remove: "{home}/.nanobot/inbox/stopped.damaged"}
+    - {read: A2, report: {damaged_file: null, left: {blocked: 1}}, turns: {Q1: 0}}
+
 a stored STOP stays in force:
   steps:
     - {stop: SIGKILL, fixture: [nanobot-sms-1, "{home}/.nanobot/inbox"], start: {}}

@@ -130,6 +130,9 @@ def why_refused(channel: Any, sender: object) -> str:
         return "blocked"
     if not is_admitted(channel, sender):
         return "stranger"
+    # A lacking takeover may lift the limit, so `handle` decides after the hold.
+    if fleet_inbox.opened and fleet_inbox.opened.is_holding():
+        return ""
     if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
         return "" if guest_id(channel.name, sender) in controls().taken_over.values() else "limit"
     return ""
@@ -151,6 +154,8 @@ def note_stranger(channel: Any, sender: object, name: object) -> None:
 async def handle(original: Function, channel: Any, **named: Any) -> Any:
     if channel.name == OWN_CHANNEL:
         return await original(channel, **named)
+    if fleet_inbox.opened:
+        await fleet_inbox.opened.await_end_of_hold()
     sender = named["sender_id"]
     chat = str(named["chat_id"])
     # nanobot would send a pairing code.

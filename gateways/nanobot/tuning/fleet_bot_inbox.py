@@ -16,7 +16,7 @@ from fleet_patch import find
 from fleet_questions import FORGED_NOTE, KEY, Inbox, Question
 from fleet_service import services
 from fleet_sessions import LINKS
-from fleet_store import read_patiently, spawn, warn
+from fleet_store import spawn, warn
 
 ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
 
@@ -27,8 +27,10 @@ class BotInbox(Inbox):
 
     async def load(self) -> None:
         self.agent.register_runtime_context_provider(self.local_time)
-        with self.store.dropping_if_damaged(fleet_people.PEOPLE):
-            fleet_people.load(read_patiently(fleet_people.PEOPLE))
+        # The first call reads the list of blocks and takeovers.
+        controls()
+        # A block holds for the other ids of its guest only by this list.
+        self.lists.read(fleet_people.PEOPLE, fleet_people.load)
         if BOT.link_guests:
             find("fleet_links:start")()
         else:

@@ -43,7 +43,7 @@ from fleet_sessions import (
     text_of,
     true_guest,
 )
-from fleet_store import fingerprint, read_patiently, spawn, warn
+from fleet_store import fingerprint, spawn, warn
 
 # Most blocked guests, and most conversations that are taken over.
 ENTRIES_MAX: int = 1000
@@ -76,14 +76,19 @@ class Controls:
         self.lock: asyncio.Lock = asyncio.Lock()
         self.blocked: set[str] = set()
         self.taken_over: dict[str, str] = {}
-        with inbox().store.dropping_if_damaged(CONTROLS):
-            stored = json.loads(read_patiently(CONTROLS))
-            self.blocked = set(stored["blocked"])
-            noted = dict(stored["taken_over"])
-            self.taken_over = {key: true_guest(key, it) for key, it in noted.items()}
+        inbox().lists.read(CONTROLS, self.load)
+
+    def load(self, text: str) -> None:
+        stored = json.loads(text)
+        self.blocked = set(stored["blocked"])
+        noted = dict(stored["taken_over"])
+        self.taken_over = {key: true_guest(key, it) for key, it in noted.items()}
 
     async def change(self, blocked: set[str], taken_over: dict[str, str]) -> None:
         """Changes the rules only once the disk has them."""
+        if not inbox().lists.may_write(CONTROLS):
+            way_out = "repair it, or rename it to controls.damaged"
+            raise Refusal("refused", f"it cannot read ~/.nanobot/inbox/controls.json: {way_out}")
         if max(len(blocked), len(taken_over)) > ENTRIES_MAX:
             raise Refusal("refused", f"it has {ENTRIES_MAX} blocks or takeovers: end one first")
         content = {"blocked": sorted(blocked), "taken_over": taken_over}
@@ -425,6 +430,7 @@ async def next_erasure_ms() -> int | None:
 
 
 async def keep_forgetting() -> None:
+    await inbox().await_end_of_hold()
     while True:
         try:
             while await forget_batch():
@@ -438,11 +444,17 @@ ORDERS: dict[str, Function] = {
     it.__name__: it
     for it in (take_over, hand_back, answer, resume, tell_owner, block, unblock, erase)
 } | {"say": answer}
+# With these orders, the owner makes up for a damaged list while all messages wait.
+ORDERS_IN_A_HOLD: tuple[str, ...] = ("block", "take_over")
 
 
 async def carry_out(request: Json) -> Json:
     if not fleet_inbox.opened or request["op"] not in ORDERS:
         return Refusal("unsupported", "its tuning lacks the part `inbox`, or is too old").reply
+    if inbox().is_holding() and request["op"] not in ORDERS_IN_A_HOLD:
+        obstacle = inbox().lists.obstacle()
+        why = f"it waits until ~/{obstacle} is repaired or deleted" if obstacle else "it is resuming"
+        return Refusal("not_now", why).reply
     if "guest" in request:
         request["guest"] = all_ids(request["guest"])[0]
     try:
@@ -461,8 +473,10 @@ def follow_messages() -> None:
     # Scheduled jobs do not pass the inbox.
     @replaces(AGENT, "_process_message")
     async def process(original: Function, agent: Any, message: Any, *args: Any) -> Any:
-        if fleet_inbox.opened and await is_unwanted(message):
-            return None
+        if fleet_inbox.opened:
+            await inbox().await_end_of_hold()
+            if await is_unwanted(message):
+                return None
         return await original(agent, message, *args)
 
     @replaces(AGENT, "_remember_session_route")

@@ -23,6 +23,7 @@ async def take_echo(
 ) -> None:
     """`new` has the session and the guest for a chat that the owner begins."""
     key = fingerprint(channel, name)
+    await inbox().await_end_of_hold()
     async with controls().lock:
         if key in inbox().store.known:
             return

@@ -94,7 +94,10 @@ def apply() -> None:
                 with suppress(AttributeError):
                     status |= state_of_library(name, manager.get_channel(name))
         # The files belong to no channel, so the first one names them.
-        if fleet_inbox.opened and channels:
+        if (inbox := fleet_inbox.opened) and channels:
             first = next(iter(channels.values()))
-            first["delivery"]["damaged_file"] = fleet_inbox.opened.store.damaged_file()
+            first["delivery"]["damaged_file"] = inbox.store.damaged_file()
+            # A lacking list holds every channel.
+            for status in channels.values() if inbox.lists.lacking else ():
+                status["delivery"]["damaged_file"] = inbox.lists.obstacle()
         return readiness[0], readiness[1] | {"channels": channels}

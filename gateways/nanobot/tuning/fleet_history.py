@@ -142,7 +142,7 @@ class Reader:
         self.waits: dict[str, Json] = read_waits()
         self.blocked: set[str] = set()
         self.taken_over: set[str] = set()
-        # The gateway ignores a damaged file, too.
+        # The gateway reports a damaged file, and the owner must read chats to make up for it.
         with suppress(FileNotFoundError, ValueError, KeyError, TypeError):
             controls = json.loads(CONTROLS.read_text()) if VARIABLE in os.environ else {}
             self.blocked = set(controls["blocked"])

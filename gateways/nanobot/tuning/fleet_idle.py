@@ -46,6 +46,8 @@ def has_running_turns() -> bool:
 
 
 def work() -> str:
+    if inbox().is_holding():
+        return "its messages wait for a list that it cannot read"
     if any(map(inbox().waiting, inbox().manager.channels)) or inbox().outbox.chats:
         return "a message or an answer is open"
     if has_running_turns() or not inbox().agent.bus.outbound.empty():

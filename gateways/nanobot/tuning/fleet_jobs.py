@@ -39,6 +39,7 @@ async def run(original: Function, job: Any, cron: Any) -> Any:
     # An overdue job can begin before the channels.
     while not fleet_inbox.opened:
         await asyncio.sleep(QUEUE_PAUSE_S)
+    await fleet_inbox.opened.await_end_of_hold()
     async with controls().lock:
         # An erasure may have held the lock.
         if not cron.get_job(job.id) or not await take_turn(job.payload.session_key):

@@ -4,6 +4,7 @@ import hmac
 import json
 from typing import Any
 
+import fleet_inbox
 from fleet_patch import Function, find
 
 BODY_BYTES_MAX: int = 4 << 20
@@ -23,6 +24,9 @@ def is_same(stated: str, expected: str) -> bool:
 async def route(request: Any) -> Any:
     # A channel may start later than its neighbour, and its sender must try again.
     if request.path not in handlers:
+        return web.Response(status=503)
+    # The cluster or the sender keeps the request while a list is lacking.
+    if fleet_inbox.opened and fleet_inbox.opened.is_holding():
         return web.Response(status=503)
     try:
         return await handlers[request.path](request)

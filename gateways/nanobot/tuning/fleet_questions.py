@@ -11,11 +11,12 @@ from typing import Any
 
 from fleet_books import books
 from fleet_bot import BOT
+from fleet_lists import Lists
 from fleet_outbox import AGE_MAX_S, Outbox, is_event
 from fleet_patch import find
 from fleet_rules import RULES
 from fleet_service import CLOUD, SMS, services
-from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn, storable
+from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn, storable, warn
 
 # Names in the metadata of messages: the key of a question, and the keys that an answer ends.
 KEY: str = "_fleet_question"
@@ -23,6 +24,7 @@ ENDS: str = "_fleet_ends"
 # The services keep further messages while this many questions and answers wait.
 STORED_MAX: int = 1000
 ROOM_PAUSE_S: float = 1
+HOLD_PAUSE_S: float = 0.25
 # The pause before a turn runs again doubles, because a nearly full disk takes only small files.
 FIRST_RERUN_PAUSE_S: float = 2
 COMMAND: re.Pattern[str] = re.compile(r"\s*/[\w-]+(@\w+)?(\s|$)")
@@ -81,10 +83,35 @@ class Inbox:
         self.store: Store = Store(lambda: agent._preserve_inflight_turns_on_shutdown)
         self.outbox: Outbox = Outbox(self.store, manager)
         self.questions: dict[str, Question] = {}
+        self.lists: Lists = Lists(self.store)
         self.is_loaded: bool = False
+        # True from a start with a lacking list until the earlier work has been resumed.
+        self.is_resuming_later: bool = False
 
     async def load(self) -> None:
-        """Resumes the work of the previous process."""
+        """Resumes the work of the previous process, or lets it wait for a lacking list."""
+        if sms := self.manager.get_channel(SMS):
+            # The first call reads the list of opt-outs.
+            sms.stopped()
+        if self.lists.lacking:
+            self.is_resuming_later = True
+            # The channels start meanwhile, so that the node hears of the file.
+            spawn(self.resume_work_later())
+        else:
+            await self.resume_work()
+
+    async def resume_work_later(self) -> None:
+        while self.lists.lacking:
+            await asyncio.sleep(HOLD_PAUSE_S)
+        try:
+            await self.resume_work()
+        except Exception as error:  # noqa: BLE001
+            # The same failure ends an ordinary start, too.
+            warn(f"the gateway cannot resume its messages: {type(error).__name__}")
+            raise SystemExit(1) from None
+        self.is_resuming_later = False
+
+    async def resume_work(self) -> None:
         self.store.resume_all("answers", self.outbox.resume)
         self.store.resume_all("questions", self.resume)
         await self.before_turns()
@@ -93,7 +120,15 @@ class Inbox:
             await self.publish(question)
 
     async def before_turns(self) -> None:
-        """Runs once the open messages are known, and before a channel starts."""
+        """Runs once the open messages are known, and before a new message goes on."""
+
+    def is_holding(self) -> bool:
+        """Returns whether messages and jobs must wait, because the bot's rules are unknown."""
+        return bool(self.lists.lacking) or self.is_resuming_later
+
+    async def await_end_of_hold(self) -> None:
+        while self.is_holding():
+            await asyncio.sleep(HOLD_PAUSE_S)
 
     def resume(self, path: Path, entry: dict[str, Any]) -> None:
         message = find("nanobot.bus.events:InboundMessage")(**entry["message"])
@@ -143,6 +178,7 @@ class Inbox:
 
     async def receive(self, message: Any) -> None:
         """Stores a message of a channel and passes it on, unless the message is a repeat."""
+        await self.await_end_of_hold()
         await self.await_room()
         key = key_of(message)
         book = books[message.channel]

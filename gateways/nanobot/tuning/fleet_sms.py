@@ -33,7 +33,7 @@ from fleet_service import (
     services,
 )
 from fleet_sessions import BY_OWNER, STOPPED, Json
-from fleet_store import fingerprint, read_patiently, warn
+from fleet_store import fingerprint, warn
 
 ROOT: str = "https://api.twilio.com"
 TIMEOUT_S: float = 20
@@ -153,9 +153,11 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         """
         if self._stopped is None:
             self._stopped = []
-            with inbox().store.dropping_if_damaged(STOPPED):
-                self._stopped = list(json.loads(read_patiently(STOPPED)))
+            inbox().lists.read(STOPPED, self.load_stopped)
         return self._stopped
+
+    def load_stopped(self, text: str) -> None:
+        self._stopped = list(json.loads(text))
 
     def has_stopped(self, person: str) -> bool:
         return fingerprint(SMS, person) in self.stopped()
@@ -216,6 +218,8 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
     async def send(self, answer: Any) -> None:
         if not is_text(answer):
             return
+        # The results of scheduled jobs come from nanobot's own store, also during a hold.
+        await inbox().await_end_of_hold()
         if self.has_stopped(answer.chat_id):
             raise Refused("the guest's STOP")
         parts = parts_of(for_mail(answer.content))

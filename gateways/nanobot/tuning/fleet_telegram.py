@@ -69,6 +69,8 @@ class Updates(asyncio.Queue[Any]):
         self.bot: str = channel.config.token.split(":")[0]
         self.arrivals: dict[int, float] = {}
         self.needs_copy: bool = False
+        # The stored updates that wait for the end of a hold, in their order.
+        self.held: list[Any] = []
 
     def path_of(self, update: Any) -> Path:
         return self.store.folder / self.bot / f"{update.update_id:020}.json"
@@ -90,12 +92,29 @@ class Updates(asyncio.Queue[Any]):
         elif update.update_id not in self.arrivals:
             self.arrivals[update.update_id] = time.time()
             self.store.write(self.path_of(update), {"attempt": attempt, "update": update.to_dict()})
+            self.pass_on(update)
+
+    def pass_on(self, update: Any) -> None:
+        """Telegram keeps an update only for a day, so the inbox stores it also during a hold."""
+        if not self.held and not inbox().is_holding():
             self.put_nowait(update)
+            return
+        if not self.held:
+            spawn(self.pass_held_on())
+        self.held.append(update)
+
+    async def pass_held_on(self) -> None:
+        await inbox().await_end_of_hold()
+        while self.held:
+            self.put_nowait(self.held.pop(0))
 
     def replay(self, bot: Any) -> None:
         def resume(path: Path, entry: dict[str, Any]) -> None:
             update = find("telegram:Update").de_json(entry["update"], bot)
-            if entry["attempt"] < ATTEMPTS_MAX:
+            # Restarts during a hold are not the message's fault.
+            if inbox().is_holding():
+                self.keep(update, entry["attempt"])
+            elif entry["attempt"] < ATTEMPTS_MAX:
                 self.keep(update, entry["attempt"] + 1)
             else:
                 reason = f"the gateway has ended {ATTEMPTS_MAX} times with the message"

@@ -9,11 +9,13 @@ const { comparable } = require("./guest-ids.cjs");
 const { handBack, resume, resumeDuties } = require("./hand-back.cjs");
 const { Refusal, toResponse } = require("./refusal.cjs");
 const retention = require("./retention.cjs");
-const { blocks } = require("./silence.cjs");
+const { blocks, obstacle } = require("./silence.cjs");
 const { answer, endTurns, storeArrivals, takeOver, tellOwner } = require("./takeover.cjs");
 
 const BLOCKS_MAX = 1000;
 const QUEUED_MAX = 32;
+// With these changes, the owner makes up for a damaged record while all messages wait.
+const CHANGES_IN_A_HOLD = ["block", "take_over"];
 
 /** @type {Promise<unknown>} */
 let last = Promise.resolve();
@@ -60,6 +62,9 @@ const CHANGES = {
 async function change(request) {
   if (!Object.hasOwn(CHANGES, request.op)) {
     throw new Refusal("unsupported", `the tuning does not know the request ${request.op}`);
+  }
+  if (obstacle() && !CHANGES_IN_A_HOLD.includes(request.op)) {
+    throw new Refusal("not_now", `it waits until ~/${obstacle()} is repaired or deleted`);
   }
   return (await inOrder(() => CHANGES[request.op](request))) ?? {};
 }

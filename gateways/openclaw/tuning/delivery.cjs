@@ -10,6 +10,7 @@ const guestReplies = require("./guest-replies.cjs");
 const { beginTurn } = require("./guests.cjs");
 const { awaitCopy, importSdk } = require("./helpers.cjs");
 const { Outbox } = require("./outbox.cjs");
+const { awaitEndOfHold, obstacle } = require("./silence.cjs");
 const { lastFailure } = require("./telegram-sends.cjs");
 
 /**
@@ -195,6 +196,8 @@ function deliverReply(deliver, turn) {
 
 /** @type {(send: Function) => Function} */
 const sendMessageBatch = (send) => async (call, ...rest) => {
+  // A job's result may be for a blocked guest. The outbox goes on, because a block empties it.
+  if (obstacle() && !currentAttempt()) await awaitEndOfHold();
   guestReplies.checkBatch(call);
   if (guestReplies.isOfAbandonedTurn(call)) return postNotice(call);
   return guestReplies.sendChecked(() => batchThroughOutbox(send)(call, ...rest));

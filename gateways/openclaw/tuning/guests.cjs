@@ -13,7 +13,7 @@ const { DailyLimit, GUESTS_MAX } = require("./guest-limit.cjs");
 const prompt = require("./guest-prompt.cjs");
 const replies = require("./guest-replies.cjs");
 const { desk: DESK, notes: NOTES } = require("./rules.json");
-const { isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
+const { awaitEndOfHold, isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
 const { cut } = require("./transcript.cjs");
 const transcription = require("./transcription.cjs");
 
@@ -102,6 +102,8 @@ async function countMessage({ channel, senderId, sessionKey, messageId }) {
 async function claimMessage(message) {
   const { channel, senderId, sessionKey } = message;
   if (channel === "webchat") return undefined;
+  // The spool holds the messages of most channels, but a plugin need not use the spool.
+  await awaitEndOfHold();
   const { id, media, text, chat } = arrivals.admit(message);
   const entry = bookOf(channel).take(senderId, id, sessionKey);
   const leave = (reason) => bookOf(channel).close(reason, (it) => it === entry);

@@ -18,7 +18,7 @@ const { Records } = require("./records.cjs");
 const { Refusal, isPassing } = require("./refusal.cjs");
 const { desk: DESK } = require("./rules.json");
 const { SessionStore } = require("./session-store.cjs");
-const { isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
+const { awaitEndOfHold, isBlocked, isSilentIn, takeovers } = require("./silence.cjs");
 const { locate, once, storeArrivals } = require("./takeover.cjs");
 const { answerToNote, openMessages, shownText } = require("./transcript.cjs");
 const { isInTurn } = require("./unanswered.cjs");
@@ -64,6 +64,7 @@ async function takeTurn({ id: sessionKey, note = DESK.hand_back }) {
 /** @type {(duty: Duty) => Promise<void>} */
 async function fulfil(duty) {
   const { id: key, atMs } = duty;
+  await awaitEndOfHold();
   try {
     const { target: { agentId }, chat } = await locate(key);
     // An earlier process may have ended between the turn and the outbox.

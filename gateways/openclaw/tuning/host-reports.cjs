@@ -9,6 +9,7 @@ const { reportWaits } = require("./desk.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { Records } = require("./records.cjs");
 const retention = require("./retention.cjs");
+const { obstacle } = require("./silence.cjs");
 const { TURN_EVENTS, listUnanswered, noteEvent } = require("./unanswered.cjs");
 
 /** @typedef {import("./unanswered.cjs").Unanswered} Unanswered */
@@ -56,7 +57,7 @@ function addDelivery(channels, applied) {
         stalled_ms: oldest && Math.max(0, Date.now() - oldest.progressMs),
         cause: oldest?.cause,
         detail: oldest?.detail,
-        damaged_file: Records.damagedFile(),
+        damaged_file: obstacle() ?? Records.damagedFile(),
         refused: outbox().refused.get(`${channel} ${id}`) ?? 0,
         // Telegram's plugin stops for good only if the service refuses the token.
         login_refused: channel === "telegram" && account.lifecycle === "blocked",

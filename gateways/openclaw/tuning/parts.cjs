@@ -89,10 +89,11 @@ const PARTS = {
         prefix: "main-session-restart-recovery-",
         ...wrap("async function markStartupOrphanedMainSessionsForRecovery", "stranded"),
       },
+      // Messages stay in the spool during a stop, and during a hold, which `silence.cjs` explains.
       {
         prefix: "ingress-monitor-",
         text: "shouldStop: () =>",
-        to: `$& ${own("stopping")}.isStopping() ||`,
+        to: `$& ${own("stopping")}.isStopping() || Boolean(${own("silence")}.obstacle()) ||`,
       },
       {
         library: "grammy",

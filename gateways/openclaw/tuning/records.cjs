@@ -19,6 +19,14 @@ function encodeBytes(key, value) {
 const decodeBytes = (_, value) =>
   typeof value?.$bytes === "string" ? Buffer.from(value.$bytes, "base64") : value;
 
+/** @type {(file: string) => any} */
+function parseRecord(file) {
+  const { format, ...record } = JSON.parse(fs.readFileSync(file, "utf8"), decodeBytes);
+  if (format !== FORMAT) throw new Error(`this tuning does not know the format ${format}`);
+  if (record.id === undefined) throw new Error("the record has no id");
+  return record;
+}
+
 /**
  * The records of one folder, oldest first. If a single write fails, its record still lives in memory.
  * @template {{ id: string, atMs: number }} Item
@@ -44,9 +52,9 @@ class Records {
     return fs.globSync(pattern, { cwd: ROOT });
   }
 
-  /** @returns {string | undefined} a file that cannot be used, until somebody deletes the file */
+  /** @returns {string | undefined} a file that cannot be used, until it is repaired or deleted */
   static damagedFile() {
-    const file = Records.#unread.values().find((it) => fs.existsSync(it));
+    const [file] = Records.#unread;
     return file && path.relative(process.env.HOME, file);
   }
 
@@ -54,32 +62,53 @@ class Records {
   constructor(folder) {
     this.#folder = path.join(ROOT, folder);
     Records.#opened.set(folder, this);
-    const records = fs.globSync("*.json", { cwd: this.#folder }).flatMap((it) => this.#read(it));
-    for (const record of records.sort((a, b) => a.atMs - b.atMs)) this.all.set(record.id, record);
+    for (const record of this.#readFolder()) this.all.set(record.id, record);
   }
 
-  /** @type {(name: string) => Item[]} */
-  #read(name) {
-    const file = path.join(this.#folder, name);
+  /** @returns {string | undefined} like `damagedFile`, but only of these records */
+  lackingFile() {
+    const file = Records.#unread.values().find((it) => [it, path.dirname(it)].includes(this.#folder));
+    return file && path.relative(process.env.HOME, file);
+  }
+
+  /** @returns {Item[]} */
+  #readFolder() {
+    const names = this.#tryReading(this.#folder, fs.readdirSync, () => this.#readFolder());
+    const files = names.filter((it) => it.endsWith(".json")).map((it) => path.join(this.#folder, it));
+    return files.flatMap((it) => this.#readFile(it)).sort((a, b) => a.atMs - b.atMs);
+  }
+
+  /** @type {(file: string) => Item[]} */
+  #readFile(file) {
+    return this.#tryReading(file, () => [parseRecord(file)], () => this.#readFile(file));
+  }
+
+  /**
+   * Returns nothing after a failure. Then `again` runs a second later, until the file is usable.
+   * @type {<T>(file: string, read: (file: string) => T[], again: () => Item[]) => T[]}
+   */
+  #tryReading(file, read, again) {
     try {
-      const { format, ...record } = JSON.parse(fs.readFileSync(file, "utf8"), decodeBytes);
-      if (format !== FORMAT) throw new Error(`this tuning does not know the format ${format}`);
+      const found = read(file);
       Records.#unread.delete(file);
-      return [record];
+      return found;
     } catch (error) {
+      if (error.code === "ENOENT") {
+        Records.#unread.delete(file);
+        return [];
+      }
       // The message of a syntax error would quote a customer's text.
       const cause = error instanceof SyntaxError ? "the file is damaged" : error.message;
-      if (error.code === "ENOENT") return [];
-      if (!Records.#unread.has(file)) console.error(`the gateway skips ${file}: ${cause}`);
+      if (!Records.#unread.has(file)) console.error(`the gateway cannot read ${file}: ${cause}`);
       Records.#unread.add(file);
-      if (error.syscall) setTimeout(() => this.#readAgain(name), REREAD_PAUSE_MS).unref();
+      setTimeout(() => this.#addLate(again()), REREAD_PAUSE_MS).unref();
       return [];
     }
   }
 
-  /** @param {string} name */
-  #readAgain(name) {
-    for (const record of this.#read(name).filter((it) => !this.all.has(it.id))) {
+  /** @param {Item[]} records */
+  #addLate(records) {
+    for (const record of records.filter((it) => !this.all.has(it.id))) {
       this.all.set(record.id, record);
       this.onLateRead?.(record);
     }

@@ -1,5 +1,9 @@
 // Knows where a bot must be silent: to blocked guests, and in the chats that its owner has taken.
+//
+// A block or a takeover that cannot be read could be anybody's. So the bot holds all messages back
+// until its file is repaired or deleted, and the owner can enter it again before that.
 "use strict";
+const { setTimeout: sleep } = require("node:timers/promises");
 const { BOT, CALLS_PERSON } = require("./bot.cjs");
 const { comparable, guestOf } = require("./guest-ids.cjs");
 const { Records } = require("./records.cjs");
@@ -25,8 +29,9 @@ const { Records } = require("./records.cjs");
  * @property {number} [delayMs] of the owner's call; absent once the outbox has the call
  */
 
+const HOLD_PAUSE_MS = 250;
 // An agent that is no longer a bot could not end its blocks and takeovers.
-const NONE = { all: new Map() };
+const NONE = { all: new Map(), lackingFile: () => undefined };
 
 /** @type {() => Records<Block>} */
 const blocks = () => (BOT ? Records.of("blocks") : NONE);
@@ -48,4 +53,14 @@ const isSilentIn = (key = "") => takeovers().all.has(key) || isBlocked(guestOf(k
 const isSilentTo = (guest) =>
   isBlocked(guest) || takeovers().all.values().some((it) => it.guest === comparable(guest));
 
-module.exports = { blocks, erasing, isBlocked, isSilentIn, isSilentTo, takeovers, waits };
+/** @type {() => string | undefined} Names the file for which all messages wait, below HOME. */
+const obstacle = () => blocks().lackingFile() ?? takeovers().lackingFile();
+
+/** @returns {Promise<void>} */
+async function awaitEndOfHold() {
+  while (obstacle()) await sleep(HOLD_PAUSE_MS);
+}
+
+module.exports = {
+  awaitEndOfHold, blocks, erasing, isBlocked, isSilentIn, isSilentTo, obstacle, takeovers, waits,
+};

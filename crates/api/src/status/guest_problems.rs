@@ -65,8 +65,12 @@ fn judge(channel: &ChannelStatus) -> Option<(String, &'static str)> {
 fn damaged_file(channel: &ChannelStatus) -> Option<(String, &'static str)> {
     let file = &channel.delivery.as_ref().filter(|it| !it.damaged_file.is_empty())?.damaged_file;
     Some((
-        format!("it cannot read ~/{file}, which may hold a message, an answer or a block"),
-        "read the file with `fleet-cluster agent exec`, do by hand what it has lost, and delete it",
+        format!(
+            "it cannot read ~/{file}; if that file has blocks, takeovers or opt-outs, all \
+             messages wait"
+        ),
+        "read the file with `fleet-cluster agent exec`, and repair it; or repeat its blocks, \
+         takeovers or answers with `fleet-cluster conversation`, and then delete it",
     ))
 }
 
