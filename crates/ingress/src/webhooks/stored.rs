@@ -162,7 +162,7 @@ impl Arrival {
         };
         // The queue repeats a request after these statuses, and the sender may not.
         let must_repeat: bool = matches!(response.status().as_u16(), 408 | 429 | 500..);
-        (self.check.passes_errors || !must_repeat).then_some(response)
+        (!must_repeat).then_some(response)
     }
 
     async fn store(&self, request: HttpRequest) -> Result<Result<(), Status>, Elapsed> {

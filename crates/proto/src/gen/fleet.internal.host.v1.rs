@@ -7718,9 +7718,6 @@ pub struct CheckPathResponse {
     /// The generation of the agent of a stored path, if a keeper should copy its HOME.
     #[prost(uint64, optional, tag = "4")]
     pub copied_generation: ::core::option::Option<u64>,
-    /// The cluster's setting `webhooks_pass_errors`.
-    #[prost(bool, tag = "5")]
-    pub passes_errors: bool,
     /// True for the path of a bot's channel, which stores only signed requests.
     #[prost(bool, tag = "6")]
     pub is_signed: bool,

@@ -64,11 +64,6 @@ fn is_final(refusal: &Status) -> bool {
     )
 }
 
-/// Returns whether a voter lacks the service. The gate of an older release may refuse the call.
-fn is_too_old(refusal: &Status) -> bool {
-    matches!(refusal.code(), Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated)
-}
-
 impl Client {
     /// Creates the client of a node, and starts its reports.
     pub(crate) fn start(
@@ -107,17 +102,11 @@ impl Client {
                 asked += 1;
             }
             match tokio::time::timeout(HEDGE, open.next()).await {
-                Ok(Some((_, Err(refusal)))) if !is_final(&refusal) => {
-                    if !is_too_old(&failure) {
-                        failure = refusal;
-                    }
-                }
+                Ok(Some((_, Err(refusal)))) if !is_final(&refusal) => failure = refusal,
                 Ok(Some((position, answer))) => {
                     self.voter.store(position, Ordering::Relaxed);
                     return answer;
                 }
-                // A lost voter must not delay every webhook during an upgrade.
-                Err(_) if asked == members.len() && is_too_old(&failure) => break,
                 Ok(None) | Err(_) => {}
             }
         }
@@ -149,7 +138,7 @@ impl Client {
                 failures: Some(put_failures(&count)),
                 request_id: fleet_client::request_id(),
             };
-            while self.report(&call).await.is_err_and(|it| !is_final(&it) && !is_too_old(&it)) {
+            while self.report(&call).await.is_err_and(|it| !is_final(&it)) {
                 sleep(REPORT_PAUSE).await;
             }
         }
@@ -168,11 +157,7 @@ impl Inbox for Client {
                     .await
             }
         };
-        match answer {
-            // No agent has stored paths while a node of an older release is in the cluster.
-            Err(refusal) if is_too_old(&refusal) => Ok(CheckPathResponse::default()),
-            answer => answer.map(Response::into_inner),
-        }
+        answer.map(Response::into_inner)
     }
 
     async fn store(

@@ -141,7 +141,6 @@ impl Service {
                 is_stored: agent.is_some(),
                 is_signed: agent
                     .is_some_and(|it| super::signatures::signed_path(it, path).is_some()),
-                passes_errors: state.compatibility().webhooks_pass_errors,
                 must_queue: agent
                     .is_some_and(|it| !is_up(it) || state.webhooks_of(id).next().is_some()),
                 is_failing: state.webhook_counts().get(id).is_some_and(|it| it.in_a_row > 0),

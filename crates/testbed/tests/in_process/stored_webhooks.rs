@@ -384,7 +384,6 @@ fn a_present_agent_gets_a_request_again_after_each_status_that_the_queue_repeats
             counts_when(bed, 10, |it| it.waiting == 0).await;
         }
         assert_eq!(post(bed, 1, "/in/x?400", "forged").await, 400);
-
         counts_when(bed, 1, |it| (it.delivered, it.dropped, it.waiting) == (4, 0, 0)).await;
     });
 }
