@@ -233,6 +233,44 @@ fn stored_webhooks_survive_the_loss_of_the_leader_that_has_the_agent() {
     assert!(cluster.ok(&["agent", "get", "f/hook"]).contains("5 delivered late, 1 failed"));
 }
 
+#[test]
+fn the_command_line_lists_replays_and_discards_a_kept_webhook() {
+    let (cluster, seen) = with_agent(1, "default");
+    cluster.ok(&["agent", "update", "f/hook", "--stored-path", "/in/*"]);
+    fs::write(seen.with_file_name("hang"), "").unwrap();
+    cluster.ok(&["agent", "stop", "f/hook"]);
+    cluster.ok(&["agent", "start", "f/hook", "--no-wait"]);
+    let mut post = cluster.spawn_on(1, "python3", &["-c", ONCE, "/in/secret", "1", "202"]);
+    assert!(post.wait().unwrap().success());
+    fs::remove_file(seen.with_file_name("hang")).unwrap();
+    let await_kept = |attempts: usize| {
+        until(30, "a kept request", || {
+            let listed: String = cluster.ok(&["agent", "webhooks", "list", "f/hook"]);
+            let arrived: usize = fs::read_to_string(&seen).unwrap_or_default().lines().count();
+            (arrived == attempts && listed.contains("kept")).then_some(listed)
+        })
+    };
+    let listed: String = await_kept(1);
+    println!("{listed}");
+    assert!(listed.contains("for /in/* got 401") && !listed.contains("secret"), "{listed}");
+    assert!(cluster.cli(&["status"]).out.contains("agent webhooks discard f/hook --kept"));
+    let replayed: String = cluster.ok(&["agent", "webhooks", "replay", "f/hook"]);
+    assert_eq!(replayed.trim(), "1 stored webhook queued again for agent f/hook");
+    await_kept(2);
+
+    for deletion in
+        [&["agent", "delete", "f/hook"][..], &["fleet", "delete", "f", "--with-agents", "1"]]
+    {
+        let refused = cluster.cli(deletion);
+        assert!(refused.code == 5 && refused.err.contains("discard f/hook --all"), "{refused:?}");
+    }
+    assert_eq!(cluster.cli(&["agent", "webhooks", "discard", "f/hook"]).code, 2);
+    assert_eq!(cluster.cli(&["agent", "webhooks", "discard", "f/hook", "1"]).code, 4);
+    let discarded: String = cluster.ok(&["agent", "webhooks", "discard", "f/hook", "--kept"]);
+    assert_eq!(discarded.trim(), "1 stored webhook of agent f/hook discarded");
+    cluster.ok(&["agent", "delete", "f/hook"]);
+}
+
 /// Caller that posts to `$1` without repeating, until the file `$3` exists and at least `$4`
 /// requests are sent. Every second body is chunked. It writes the count of each status to `$2`.
 const COUNTING: &str = r#"

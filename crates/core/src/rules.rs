@@ -145,6 +145,9 @@ pub(crate) const RULES_OF_APPROVALS: u32 = 13;
 /// First version that a leader writes although a stopped voter has reported an older one.
 pub(crate) const RULES_OF_COLD_UPGRADES: u32 = 13;
 
+/// First version that keeps a stored webhook until its agent accepts it or somebody discards it.
+pub const RULES_OF_KEPT_WEBHOOKS: u32 = 14;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

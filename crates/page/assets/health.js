@@ -41,7 +41,7 @@ const PROBLEMS = {
   TASKS_FAILING: "Tasks keep failing",
   TASKS_WAITING: "Tasks are waiting for too long",
   WEBHOOKS_FAILING: "Incoming messages keep failing",
-  WEBHOOKS_LOST: "Some incoming messages were lost",
+  WEBHOOKS_KEPT: "Some incoming messages were not delivered",
   WEBHOOKS_WAITING: "Incoming messages are waiting",
 };
 // Warnings with which an agent may answer nobody.

@@ -80,7 +80,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("reference/queues.md#order", &["TASKS_WAITING"]),
     ("reference/queues.md#schedules", &["SCHEDULE_FAILING", "SCHEDULE_TASK_FAILED"]),
     ("reference/webhooks.md#stored-paths", &["WEBHOOKS_WAITING"]),
-    ("reference/webhooks.md#failed-requests", &["WEBHOOKS_LOST"]),
+    ("reference/webhooks.md#kept-requests", &["WEBHOOKS_KEPT"]),
 ];
 
 /// Returns the section for a reason, such as `docs/guides/troubleshooting.md#clocks-differ`.

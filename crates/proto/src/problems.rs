@@ -105,7 +105,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("SEARCH_BY_WORDS", Warning, "{} searches only by words", "knowledge embed {}"),
     kind("WEBHOOKS_FAILING", Warning, "the webhooks of {} keep failing", "agent get {}"),
     kind("WEBHOOKS_WAITING", Warning, "stored webhooks wait for {}", "agent get {}"),
-    kind("WEBHOOKS_LOST", Warning, "{} has lost stored webhooks", "agent get {}"),
+    kind("WEBHOOKS_KEPT", Warning, "{} has not accepted stored webhooks", "agent webhooks list {}"),
     kind("SCHEDULE_FAILING", Warning, "the schedule {} submits no tasks", "schedule get {}"),
     kind("BUDGET_LOW", Warning, "{} has nearly spent its budget", "usage"),
     kind("USAGE_UNPRICED", Warning, "{} uses models without a price", "usage {} --by-model"),

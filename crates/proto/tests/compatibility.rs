@@ -21,6 +21,7 @@ const RELEASED: &[u8] = include_bytes!("../../../cluster-tests/fixtures/api-2d8e
 /// along. Each public name has an upgrade step in the changelog. Empty the list after a release.
 const REMOVED: &[&str] = &[
     "fleet.internal.host.v1.AgentHostService.TailLogs",
+    "fleet.internal.host.v1.CheckPathResponse.passes_errors",
     "fleet.internal.host.v1.FindAgentResponse.is_moving",
     "fleet.internal.lease.v1.RenewRequest.holds_answers",
     "fleet.internal.lease.v1.RenewRequest.overdue_agents",
@@ -37,6 +38,9 @@ const REMOVED: &[&str] = &[
     "fleet.v1.SetCompatibilityRequest",
     "fleet.v1.SetCompatibilityResponse",
     "fleet.v1.Task.result_as_text",
+    "fleet.v1.WebhookStatus.expired",
+    "fleet.v1.WebhookStatus.last_loss",
+    "fleet.v1.WebhookStatus.last_loss_time",
 ];
 
 /// Depth to which test messages are filled. Some messages may contain themselves.

@@ -561,6 +561,7 @@ fn stored_bytes_stay_what_they_are() {
         .chain(hosting::records())
         .chain([tasks::with_details().0, tasks::telling().0, bounds::erasing().0])
         .chain([tasks::approving().0, webhooks::limited().0])
+        .chain(webhooks::set_aside())
     {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);

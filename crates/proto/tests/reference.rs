@@ -470,8 +470,8 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("callers of a fleet, description of an agent", &[CALLERS_MAX, DESCRIPTION_BYTES_MAX]),
         row("schedules of a cluster", &[SCHEDULES_MAX]),
         row(
-            "size and age of a stored webhook",
-            &[WEBHOOK_BYTES_MAX as u64, WEBHOOKS_KEPT_MS / 1_000],
+            "size of a stored webhook, and time for which it is repeated",
+            &[WEBHOOK_BYTES_MAX as u64, WEBHOOKS_REPEATED_MS / 1_000],
         ),
         row(
             "stored webhooks of an agent, of a fleet and of a cluster",

@@ -359,12 +359,15 @@ pub const WEBHOOK_BYTES_MIN: usize = 4 << 10;
 pub const AGENT_WEBHOOKS_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of those from one address, in bytes, if the agent limits its senders.
 pub const SENDER_WEBHOOKS_BYTES_MAX: usize = AGENT_WEBHOOKS_BYTES_MAX / 10;
+/// Maximum number of the stored webhooks of one agent, which follows from their size.
+pub const AGENT_WEBHOOKS_MAX: usize = AGENT_WEBHOOKS_BYTES_MAX / WEBHOOK_BYTES_MIN;
 /// Maximum size of the stored webhooks of one fleet, in bytes.
 pub const FLEET_WEBHOOKS_BYTES_MAX: usize = 32 << 20;
-/// Maximum size of all stored webhooks, in bytes. Every voter holds them in memory.
+/// Size of all stored webhooks, in bytes, beyond which a fleet gets only its equal share of that
+/// size. Every voter holds them in memory.
 pub const WEBHOOKS_BYTES_MAX: usize = 64 << 20;
-/// Time after which a stored webhook expires, in milliseconds.
-pub const WEBHOOKS_KEPT_MS: u64 = 24 * 3_600 * 1_000;
+/// Time for which the leader repeats a stored webhook, in milliseconds.
+pub const WEBHOOKS_REPEATED_MS: u64 = 24 * 3_600 * 1_000;
 /// Maximum rate at which the cluster stores the webhooks of one agent, in bytes a second.
 pub const AGENT_WEBHOOKS_RATE_MAX: usize = 80 << 10;
 /// Maximum rate at which the cluster stores webhooks, in bytes a second.

@@ -80,6 +80,7 @@ impl Api {
         }
         let agents = request.names.iter().map(|name| resource::parse_agent("names", name));
         let agents = agents.collect::<Result<Vec<_>, _>>()?;
+        self.check_no_webhooks(&agents).await?;
         let finish_ms: u64 =
             if request.finish_tasks { self.observed.turns.task_wait_ms() } else { 0 };
         let operation = Operation::DeleteAgents(DeleteAgents { agents, finish_ms });

@@ -12,6 +12,7 @@
 //! - `explain`: explains placements.
 //! - `moves`: moves an agent.
 //! - `logs`: forwards logs.
+//! - `webhooks`: lists, replays and discards stored webhooks.
 //! - `versions`: checks and chooses versions of runtimes.
 
 mod batch;
@@ -37,6 +38,7 @@ mod webhooks;
 use fleet_control::auth::caller::Caller;
 use fleet_core::{
     DeleteAgent, Desired, Operation, Rejection, RestartAgent, SetAgentDesired, State,
+    commands::WebhookStep,
 };
 use fleet_proto::{
     convert::api as convert,
@@ -46,11 +48,13 @@ use fleet_proto::{
         Agent, BatchCreateAgentsRequest, BatchCreateAgentsResponse, BatchDeleteAgentsRequest,
         BatchDeleteAgentsResponse, CreateAgentRequest, CreateAgentResponse,
         CreateFleetsAndAgentsRequest, CreateFleetsAndAgentsResponse, DeleteAgentRequest,
-        DeleteAgentResponse, ExplainAgentRequest, ExplainAgentResponse, FromFleet, GetAgentRequest,
-        GetAgentResponse, ListAgentsRequest, ListAgentsResponse, MoveAgentRequest,
-        MoveAgentResponse, PlanAgentsRequest, PlanAgentsResponse, RestartAgentRequest,
-        RestartAgentResponse, StartAgentRequest, StartAgentResponse, StopAgentRequest,
-        StopAgentResponse, TailAgentLogsRequest, agent_service_server::AgentService,
+        DeleteAgentResponse, DiscardWebhooksRequest, DiscardWebhooksResponse, ExplainAgentRequest,
+        ExplainAgentResponse, FromFleet, GetAgentRequest, GetAgentResponse, ListAgentsRequest,
+        ListAgentsResponse, ListWebhooksRequest, ListWebhooksResponse, MoveAgentRequest,
+        MoveAgentResponse, PlanAgentsRequest, PlanAgentsResponse, ReplayWebhooksRequest,
+        ReplayWebhooksResponse, RestartAgentRequest, RestartAgentResponse, StartAgentRequest,
+        StartAgentResponse, StopAgentRequest, StopAgentResponse, TailAgentLogsRequest,
+        agent_service_server::AgentService,
     },
 };
 use fleet_types::AgentId;
@@ -234,9 +238,39 @@ impl AgentService for Api {
     ) -> Result<Response<DeleteAgentResponse>, Status> {
         let request = request.into_inner();
         let agent = resource::parse_agent("name", &request.name)?;
+        self.check_no_webhooks(std::slice::from_ref(&agent)).await?;
         let operation = Operation::DeleteAgent(DeleteAgent { agent });
         self.change(&request.request_id, &request, operation).await?;
         Ok(Response::new(DeleteAgentResponse {}))
+    }
+
+    async fn list_webhooks(
+        &self,
+        request: Request<ListWebhooksRequest>,
+    ) -> Result<Response<ListWebhooksResponse>, Status> {
+        let agent = resource::parse_agent("name", &request.get_ref().name)?;
+        let webhooks = self.read(|state| webhooks::list(state, &agent)).await??;
+        Ok(Response::new(ListWebhooksResponse { webhooks }))
+    }
+
+    async fn replay_webhooks(
+        &self,
+        request: Request<ReplayWebhooksRequest>,
+    ) -> Result<Response<ReplayWebhooksResponse>, Status> {
+        let request = request.into_inner();
+        let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Replay)?;
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(ReplayWebhooksResponse {}))
+    }
+
+    async fn discard_webhooks(
+        &self,
+        request: Request<DiscardWebhooksRequest>,
+    ) -> Result<Response<DiscardWebhooksResponse>, Status> {
+        let request = request.into_inner();
+        let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Discard)?;
+        self.change(&request.request_id, &request, operation).await?;
+        Ok(Response::new(DiscardWebhooksResponse {}))
     }
 
     type TailAgentLogsStream = Logs;

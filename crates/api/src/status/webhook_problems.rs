@@ -1,4 +1,4 @@
-//! Finds the agents whose webhooks fail, wait or were lost.
+//! Finds the agents whose webhooks fail, wait or are kept.
 
 use fleet_control::auth::caller::Caller;
 use fleet_core::{
@@ -9,7 +9,7 @@ use fleet_proto::{resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::{
     AgentId, Timestamp,
-    limits::{SENDER_WEBHOOKS_BYTES_MAX, WEBHOOK_BYTES_MIN},
+    limits::{AGENT_WEBHOOKS_MAX, SENDER_WEBHOOKS_BYTES_MAX, WEBHOOK_BYTES_MIN},
 };
 
 use super::problems::problem;
@@ -22,8 +22,6 @@ const FAILING_SHOWN_MS: u64 = 15 * 60 * 1_000;
 const FLOOD_SHOWN_MS: u64 = 60 * 1_000;
 /// Age from which on the status names a stored request, in seconds.
 const WAITING_S: u64 = 45;
-/// Time for which the status names a lost request, in milliseconds.
-const LOSS_SHOWN_MS: u64 = 3_600 * 1_000;
 
 fn flood(id: &AgentId, limit: &str) -> Problem {
     let message: String = format!(
@@ -57,29 +55,33 @@ fn failing(state: &State, id: &AgentId, counts: &WebhookCounts, now: Timestamp) 
 }
 
 fn waiting(state: &State, id: &AgentId, now: Timestamp) -> Option<Problem> {
-    let waited_s: u64 = now.0.saturating_sub(state.webhooks_of(id).next()?.stored.0) / 1_000;
-    (waited_s >= WAITING_S).then(|| {
+    let since: Timestamp = state.waiting_webhooks(id).map(Webhook::due_since).min()?;
+    (now.0.saturating_sub(since.0) / 1_000 >= WAITING_S).then(|| {
         let message: String = format!(
             "stored webhooks have waited for agent {id} for over {WAITING_S} s; its queue has {}",
-            state.webhooks_of(id).count()
+            state.waiting_webhooks(id).count()
         );
-        let action: &str = "start the agent, or look in its log for a request that fails; \
-                            requests expire after 24 hours";
-        problem("WEBHOOKS_WAITING", message, action)
+        let action: String = format!(
+            "start the agent, or look in its log for a request that fails; `fleet-cluster agent \
+             webhooks list {id}` shows the requests"
+        );
+        problem("WEBHOOKS_WAITING", message, &action)
     })
 }
 
-fn lost(id: &AgentId, counts: &WebhookCounts, now: Timestamp) -> Option<Problem> {
-    let WebhookCounts { dropped, expired, last_loss, lost_at, .. } = counts;
-    (dropped + expired > 0 && now < lost_at.plus_ms(LOSS_SHOWN_MS)).then(|| {
-        let message: String = format!(
-            "agent {id} has lost stored webhooks ({dropped} dropped and {expired} expired so far): \
-             {last_loss}"
-        );
-        let action: &str = "send the requests again from the service, unless strangers sent them; \
-                            the leader's log names each request";
-        problem("WEBHOOKS_LOST", message, action)
-    })
+fn kept(state: &State, id: &AgentId) -> Option<Problem> {
+    let newest: &Webhook = state.kept_webhooks(id).last()?;
+    let message: String = format!(
+        "the cluster keeps stored webhooks that agent {id} has not accepted ({}), and they take \
+         room in its queue of at most {AGENT_WEBHOOKS_MAX}; the newest: {}",
+        state.kept_webhooks(id).count(),
+        newest.why
+    );
+    let action: String = format!(
+        "mend the cause, and run `fleet-cluster agent webhooks replay {id}`; if strangers sent \
+         them, run `fleet-cluster agent webhooks discard {id} --kept`"
+    );
+    Some(problem("WEBHOOKS_KEPT", message, &action))
 }
 
 /// Returns the problems of the agents that a caller sees.
@@ -88,7 +90,7 @@ pub(crate) fn find(state: &State, caller: &Caller) -> Vec<Problem> {
     let mut found: Vec<Problem> = Vec::new();
     for (id, counts) in state.webhook_counts().iter().filter(|(id, _)| caller.sees(&id.fleet)) {
         let own: [Option<Problem>; 3] =
-            [failing(state, id, counts, now), waiting(state, id, now), lost(id, counts, now)];
+            [failing(state, id, counts, now), waiting(state, id, now), kept(state, id)];
         found.extend(
             own.into_iter().flatten().map(|it| Problem { subject: resource::agent(id), ..it }),
         );

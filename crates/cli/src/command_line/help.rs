@@ -28,7 +28,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Use", "send web-chat exec connect tools test login admit"),
             ("Run", "start stop restart move"),
             ("Define", "create update edit-bot import delete"),
-            ("Stored data", "home reset-config"),
+            ("Stored data", "home webhooks reset-config"),
         ],
         "conversation" => &[
             ("Read", "list read export activity"),

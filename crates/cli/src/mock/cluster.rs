@@ -263,6 +263,9 @@ impl AgentService for Cluster {
         start_agent StartAgentRequest StartAgentResponse
         stop_agent StopAgentRequest StopAgentResponse
         batch_delete_agents BatchDeleteAgentsRequest BatchDeleteAgentsResponse
+        list_webhooks ListWebhooksRequest ListWebhooksResponse
+        replay_webhooks ReplayWebhooksRequest ReplayWebhooksResponse
+        discard_webhooks DiscardWebhooksRequest DiscardWebhooksResponse
         create_agent CreateAgentRequest CreateAgentResponse
         explain_agent ExplainAgentRequest ExplainAgentResponse
         batch_create_agents BatchCreateAgentsRequest BatchCreateAgentsResponse

@@ -108,7 +108,7 @@ pub use tasks::{
     schedules::{DeleteSchedule, FireSchedule, PauseSchedule, SetSchedule},
     steer_tasks::{CancelTasks, EndAttempt, RetryTasks, StartAttempt, SweepTasks},
     submit_tasks::SubmitTasks,
-    webhooks::{CountWebhooks, RemoveWebhook, StoreWebhook},
+    webhooks::{CountWebhooks, RemoveWebhook, SteerWebhooks, StoreWebhook, WebhookStep},
 };
 
 /// The operations. Each has a file in the folder of its subject.
@@ -289,6 +289,8 @@ pub enum Operation {
     StoreWebhook(StoreWebhook),
     /// See [`RemoveWebhook`].
     RemoveWebhook(RemoveWebhook),
+    /// See [`SteerWebhooks`].
+    SteerWebhooks(SteerWebhooks),
     /// See [`CountWebhooks`].
     CountWebhooks(CountWebhooks),
     /// See [`PurgeFleet`].
@@ -402,6 +404,7 @@ impl Operation {
             Self::FireSchedule(op) => op,
             Self::StoreWebhook(op) => op,
             Self::RemoveWebhook(op) => op,
+            Self::SteerWebhooks(op) => op,
             Self::CountWebhooks(op) => op,
             Self::PurgeFleet(op) => op,
             Self::ContinuePurge(op) => op,

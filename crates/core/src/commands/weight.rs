@@ -57,6 +57,7 @@ impl Operation {
             Self::ReportVersions(op) => op.running.len(),
             Self::ReleasePorts(op) => op.blocks.len(),
             Self::ConfirmPurged(op) => op.purged.len(),
+            Self::SteerWebhooks(op) => op.serials.len(),
             Self::CountWebhooks(op) => op.agents.len(),
             Self::StoreBundles(op) => op.bundles.len(),
             Self::Reseal(op) => op.values.len(),

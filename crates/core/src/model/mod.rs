@@ -72,7 +72,7 @@ pub use tasks::{
         Approval, Attempt, AttemptEnd, Delegation, Question, Task, TaskArchive, TaskReason,
         TaskState, TaskTerms, TaskText, Tell, TextKey, Told,
     },
-    webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate},
+    webhook::{Webhook, WebhookCounts, WebhookFailures, WebhookFate, WebhookStage},
 };
 
 use alloc::{boxed::Box, string::String};

@@ -1,4 +1,4 @@
-//! Reasons why the state machine refuses a command about tasks or schedules.
+//! Reasons why the state machine refuses a command about tasks, schedules or webhooks.
 
 use alloc::{
     format,
@@ -11,7 +11,7 @@ use fleet_types::{AgentId, FleetName, Group, ScheduleName, TaskId, limits};
 
 use super::Kind;
 
-/// Reason why a command about tasks or schedules changed nothing.
+/// Reason why a command about tasks, schedules or webhooks changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskRejection {
     /// The cluster does not know the task.
@@ -40,6 +40,8 @@ pub enum TaskRejection {
     Changed(TaskId),
     /// A deleted agent of this name still has open tasks or webhooks.
     Clearing(AgentId),
+    /// The deletion of the agent would drop this number of stored webhooks.
+    HasWebhooks(AgentId, usize),
     /// The fleet does not name the fleet of the agent among its callers.
     NotCaller(AgentId, FleetName),
     /// The chain of delegations is too long.
@@ -73,6 +75,7 @@ impl TaskRejection {
             Self::NotHeld(..) => (FailedPrecondition, "TASK_NOT_HELD"),
             Self::PredecessorFailed(..) => (FailedPrecondition, "PREDECESSOR_FAILED"),
             Self::Clearing(_) => (Kind::Unavailable, "OVERLOADED"),
+            Self::HasWebhooks(..) => (FailedPrecondition, "AGENT_HAS_WEBHOOKS"),
             Self::Changed(_) => (Kind::Aborted, "STALE_GENERATION"),
             Self::NotCaller(..) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::TooDeep | Self::TooMany | Self::TooOften(_) => {
@@ -93,9 +96,10 @@ impl TaskRejection {
             | Self::NotFailed(fleet, id)
             | Self::NotHeld(fleet, id, _)
             | Self::PredecessorFailed(fleet, id) => format!("{fleet}/{id}"),
-            Self::QueueFull(agent) | Self::TooOften(agent) | Self::NotCaller(agent, _) => {
-                agent.to_string()
-            }
+            Self::QueueFull(agent)
+            | Self::TooOften(agent)
+            | Self::NotCaller(agent, _)
+            | Self::HasWebhooks(agent, _) => agent.to_string(),
             Self::ScheduleExists(fleet, name) | Self::ScheduleUnknown(fleet, name) => {
                 format!("{fleet}/{name}")
             }
@@ -147,6 +151,10 @@ impl fmt::Display for TaskRejection {
                  --chain {name}`, or submit with --even-if-failed (even_if_failed)"
             ),
             Self::Clearing(id) => format!("the queues of the deleted agent {id} remain; try again"),
+            Self::HasWebhooks(_, count) => format!(
+                "agent {name} has stored webhooks that it has not accepted ({count}): let it take \
+                 them, or give them up with `fleet-cluster agent webhooks discard {name} --all`"
+            ),
             Self::Changed(id) => format!("task {id} has changed meanwhile"),
             Self::NotCaller(agent, fleet) => format!(
                 "agent {agent} may not call fleet {fleet}: its owner can allow that with \

@@ -5,8 +5,9 @@ use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use fleet_types::{AgentId, FleetName, limits};
 
 use crate::{
-    model::{Webhook, WebhookCounts},
-    rejection::Rejection,
+    model::{Lifecycle, Webhook, WebhookCounts, WebhookStage},
+    rejection::{Rejection, TaskRejection},
+    rules::RULES_OF_KEPT_WEBHOOKS,
     state::State,
 };
 
@@ -42,7 +43,34 @@ impl State {
         self.tables.webhooks.range((id.clone(), 0)..=(id.clone(), u64::MAX)).map(|(_, it)| it)
     }
 
-    /// Returns the agents for which stored webhooks wait.
+    /// Returns the webhooks that the leader still tries to deliver to an agent, the oldest first.
+    pub fn waiting_webhooks(&self, id: &AgentId) -> impl Iterator<Item = &Webhook> + use<'_> {
+        self.webhooks_of(id).filter(|it| it.stage != WebhookStage::Kept)
+    }
+
+    /// Returns the webhooks that an agent must get before any later request, the oldest first.
+    pub fn queued_webhooks(&self, id: &AgentId) -> impl Iterator<Item = &Webhook> + use<'_> {
+        self.webhooks_of(id).filter(|it| it.stage == WebhookStage::Queued)
+    }
+
+    /// Returns the webhooks that stay until somebody replays or discards them, the oldest first.
+    pub fn kept_webhooks(&self, id: &AgentId) -> impl Iterator<Item = &Webhook> + use<'_> {
+        self.webhooks_of(id).filter(|it| it.stage == WebhookStage::Kept)
+    }
+
+    /// Checks that the deletion of an agent would drop no stored webhook.
+    ///
+    /// # Errors
+    /// Returns the number of the webhooks, unless the agent is being deleted already.
+    pub fn check_no_webhooks(&self, id: &AgentId) -> Result<(), Rejection> {
+        let count: usize = self.webhooks_of(id).count();
+        if count > 0 && self.agent(id).is_some_and(|it| it.lifecycle == Lifecycle::Live) {
+            return Err(TaskRejection::HasWebhooks(id.clone(), count).into());
+        }
+        Ok(())
+    }
+
+    /// Returns the agents that have stored webhooks.
     pub fn agents_with_webhooks(&self) -> impl Iterator<Item = &AgentId> {
         self.webhook_sizes.agents.keys()
     }
@@ -52,13 +80,19 @@ impl State {
         &self.tables.webhook_counts
     }
 
-    /// Checks that a further webhook of `bytes` fits.
+    /// Checks that a further webhook of `bytes` fits under these apply rules.
     ///
     /// # Errors
     /// Returns the limit of the agent, of its fleet or of the cluster.
-    pub fn check_webhook_room(&self, id: &AgentId, bytes: usize) -> Result<(), Rejection> {
+    pub fn check_webhook_room(
+        &self,
+        id: &AgentId,
+        bytes: usize,
+        rules: u32,
+    ) -> Result<(), Rejection> {
+        let bytes: usize = bytes.max(limits::WEBHOOK_BYTES_MIN);
         let check = |used: Option<&usize>, most: usize, what: &'static str| {
-            if used.unwrap_or(&0) + bytes.max(limits::WEBHOOK_BYTES_MIN) > most {
+            if used.unwrap_or(&0) + bytes > most {
                 return Err(Rejection::LimitReached { what, limit: most >> 20 });
             }
             Ok(())
@@ -74,6 +108,11 @@ impl State {
             limits::FLEET_WEBHOOKS_BYTES_MAX,
             "MiB of stored webhooks for a fleet",
         )?;
+        // Kept webhooks can hold the cluster's room for good, so a fleet's share is beyond their reach.
+        let share: usize = limits::WEBHOOKS_BYTES_MAX / self.fleets().len().max(1);
+        if rules >= RULES_OF_KEPT_WEBHOOKS && fleets.get(&id.fleet).unwrap_or(&0) + bytes <= share {
+            return Ok(());
+        }
         check(Some(total), limits::WEBHOOKS_BYTES_MAX, "MiB of stored webhooks in a cluster")
     }
 

@@ -35,3 +35,4 @@ pub(crate) mod small_agents;
 mod steps;
 mod tasks;
 mod versions;
+mod webhooks;

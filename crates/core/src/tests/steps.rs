@@ -192,7 +192,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
         3 => (0_u8..6).prop_map(Step::Site),
         3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
-        2 => (any::<usize>(), 0_u8..4).prop_map(|(agent, change)| Step::Webhook { agent, change }),
+        2 => (any::<usize>(), 0_u8..8).prop_map(|(agent, change)| Step::Webhook { agent, change }),
     ]
 }
 
@@ -305,7 +305,7 @@ fn change_of_notifier(name: u8, change: u8) -> Operation {
     }
 }
 
-/// Returns a command that removes, counts or stores a webhook.
+/// Returns a command that removes, counts, steers or stores a webhook.
 fn change_of_webhooks(state: &State, agent: AgentId, change: u8) -> Operation {
     match change {
         0 => {
@@ -322,6 +322,15 @@ fn change_of_webhooks(state: &State, agent: AgentId, change: u8) -> Operation {
         1 => {
             let failures = model::WebhookFailures { refused: 1, ..Default::default() };
             Operation::CountWebhooks(commands::CountWebhooks { agents: [(agent, failures)].into() })
+        }
+        2 | 3 => {
+            use commands::WebhookStep::{Defer, Discard, Keep, Replay};
+            let agent = state.agents_with_webhooks().next().cloned().unwrap_or(agent);
+            let serials: Vec<u64> = state.webhooks_of(&agent).map(|it| it.serial).collect();
+            let step =
+                [[Defer, Keep], [Replay, Discard]][usize::from(change - 2)][serials.len() % 2];
+            let why = String::new();
+            Operation::SteerWebhooks(commands::SteerWebhooks { agent, serials, step, why })
         }
         _ => Operation::StoreWebhook(commands::StoreWebhook {
             agent,

@@ -379,6 +379,9 @@ fn only_work_that_lacks_an_agent_brings_a_start_forward() {
         sealed: vec![1],
         stored: NOW,
         sender: None,
+        stage: model::WebhookStage::Queued,
+        why: String::new(),
+        replayed: fleet_types::Timestamp(0),
     });
     let since = |id| Some(team.task(id).created);
     assert_eq!(

@@ -173,15 +173,14 @@ impl Arrival {
     }
 
     /// Stores an accepted request that only the agent's node has, until a keeper has it, too.
-    async fn keep_until_copied(&self) {
+    /// Returns false if the loss of that node would lose the request.
+    async fn keep_until_copied(&self) -> bool {
         let accepted_by_generation: Option<u64> = self.check.copied_generation;
         if accepted_by_generation.is_none() {
-            return;
+            return true;
         }
         let request = HttpRequest { accepted_by_generation, ..self.request.clone() };
-        if !matches!(self.store(request).await, Ok(Ok(()))) {
-            tracing::debug!(agent = %self.id, "cannot store a webhook that no keeper has yet");
-        }
+        matches!(self.store(request).await, Ok(Ok(())))
     }
 
     /// Passes the request on or stores it, and returns the answer for the sender.
@@ -189,11 +188,13 @@ impl Arrival {
         if !self.check.must_queue
             && let Some(response) = self.try_agent().await
         {
+            if response.headers().contains_key(UNCOPIED) && !self.keep_until_copied().await {
+                let why: &str = "neither a keeper nor the queue has taken an accepted request";
+                self.inbox.note(&self.id, Verdict::Refused(why.into()));
+                return away();
+            }
             if let Some(verdict) = Verdict::of(response.status(), self.check) {
                 self.inbox.note(&self.id, verdict);
-            }
-            if response.headers().contains_key(UNCOPIED) {
-                self.keep_until_copied().await;
             }
             if self.is_sms() && response.status() == StatusCode::FORBIDDEN {
                 return said(StatusCode::FORBIDDEN, "");

@@ -1,4 +1,4 @@
-//! Finds the work that the deletion of agents would lose, or would wait for.
+//! Finds the work that the deletion of agents would lose, would wait for, or would be refused for.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,8 @@ impl AtStake {
         leaving: &[Agent],
     ) -> Result<Self> {
         let work = |agent: &Agent| {
-            let webhooks: usize = agent.webhooks.as_ref().map_or(0, |it| it.waiting as usize);
+            let webhooks: usize =
+                agent.webhooks.as_ref().map_or(0, |it| (it.waiting + it.kept) as usize);
             (agent.name.clone(), Work { webhooks, ..Work::default() })
         };
         let mut found: Self = Self(leaving.iter().map(work).collect());
@@ -103,7 +104,10 @@ impl AtStake {
             );
         }
         if *webhooks > 0 {
-            text += &format!("; the deletion drops {}", number_of(*webhooks, "stored webhook"));
+            text += &format!(
+                "; the deletion needs the delivery of its {}, or `fleet-cluster agent webhooks discard`",
+                number_of(*webhooks, "stored webhook")
+            );
         }
         text
     }

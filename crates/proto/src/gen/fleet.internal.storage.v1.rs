@@ -1168,6 +1168,15 @@ pub struct WebhookRecord {
     /// Keyed hash of the sender's address, if the agent limits that sender. Since rules 13.
     #[prost(fixed64, optional, tag = "5")]
     pub sender: ::core::option::Option<u64>,
+    /// 0 queued, 1 deferred, 2 kept. Since rules 14.
+    #[prost(uint32, tag = "6")]
+    pub stage: u32,
+    /// Reason why the request is deferred or kept. Since rules 14.
+    #[prost(string, tag = "7")]
+    pub why: ::prost::alloc::string::String,
+    /// Time of the latest replay. Since rules 14.
+    #[prost(uint64, tag = "8")]
+    pub replayed_ms: u64,
 }
 impl ::prost::Name for WebhookRecord {
     const NAME: &'static str = "WebhookRecord";
@@ -1188,7 +1197,7 @@ pub struct WebhookCountsRecord {
     /// Stored requests that the agent accepted.
     #[prost(uint64, tag = "2")]
     pub delivered: u64,
-    /// Stored requests that the agent rejected, or failed too often.
+    /// Stored requests that somebody discarded, or that a leader up to rules 13 dropped.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
     /// Stored requests that became too old.
@@ -1273,6 +1282,32 @@ impl ::prost::Name for RemoveWebhook {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.RemoveWebhook".into()
+    }
+}
+/// Defers, keeps, replays or discards requests of an agent. Since rules 14.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SteerWebhooks {
+    /// The agent.
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Positions of the requests.
+    #[prost(uint64, repeated, tag = "2")]
+    pub serials: ::prost::alloc::vec::Vec<u64>,
+    /// 1 defer, 2 keep, 3 replay, 4 discard.
+    #[prost(uint32, tag = "3")]
+    pub step: u32,
+    /// See WebhookRecord.why.
+    #[prost(string, tag = "4")]
+    pub why: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SteerWebhooks {
+    const NAME: &'static str = "SteerWebhooks";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.SteerWebhooks".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.SteerWebhooks".into()
     }
 }
 /// Adds the failures that one node has seen.
@@ -5072,7 +5107,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1340, 1341, 1342, 1370, 1202, 1201, 1200, 1300, 1301, 1302, 1320, 1310, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1340, 1341, 1342, 1370, 1202, 1201, 1200, 1300, 1301, 1302, 1320, 1310, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 273, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -5342,6 +5377,9 @@ pub mod command {
         /// Counts failed webhooks.
         #[prost(message, tag = "272")]
         CountWebhooks(super::CountWebhooks),
+        /// Defers, keeps, replays or discards stored webhooks.
+        #[prost(message, tag = "273")]
+        SteerWebhooks(super::SteerWebhooks),
         /// Stores values under a new key.
         #[prost(message, tag = "370")]
         Reseal(super::Reseal),

@@ -5281,7 +5281,7 @@ impl ::prost::Name for ChannelDelivery {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct WebhookStatus {
-    /// Stored requests that wait for the agent now.
+    /// Stored requests that the leader still tries to deliver.
     #[prost(uint32, tag = "1")]
     pub waiting: u32,
     /// Time at which the oldest waiting request was stored.
@@ -5290,12 +5290,9 @@ pub struct WebhookStatus {
     /// Stored requests that the agent accepted.
     #[prost(uint64, tag = "3")]
     pub delivered: u64,
-    /// Stored requests that the agent rejected, or failed too often.
+    /// Stored requests that somebody discarded.
     #[prost(uint64, tag = "4")]
     pub dropped: u64,
-    /// Stored requests that became too old.
-    #[prost(uint64, tag = "5")]
-    pub expired: u64,
     /// Requests for any path that the cluster answered with 503.
     #[prost(uint64, tag = "6")]
     pub refused: u64,
@@ -5308,15 +5305,12 @@ pub struct WebhookStatus {
     /// Time of that request.
     #[prost(message, optional, tag = "9")]
     pub last_failure_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// The last dropped or expired request with the reason, in words.
-    #[prost(string, tag = "10")]
-    pub last_loss: ::prost::alloc::string::String,
-    /// Time of that loss.
-    #[prost(message, optional, tag = "11")]
-    pub last_loss_time: ::core::option::Option<::prost_types::Timestamp>,
     /// Number of machines that have a request before its sender gets 202; 0 without stored paths.
     #[prost(uint32, tag = "12")]
     pub copies: u32,
+    /// Stored requests that stay until somebody replays or discards them.
+    #[prost(uint32, tag = "13")]
+    pub kept: u32,
 }
 impl ::prost::Name for WebhookStatus {
     const NAME: &'static str = "WebhookStatus";
@@ -5326,6 +5320,200 @@ impl ::prost::Name for WebhookStatus {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.WebhookStatus".into()
+    }
+}
+/// A stored request that its agent has not accepted yet.
+///
+/// Its real path, its headers and its body may contain secrets, so no call returns them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct StoredWebhook {
+    /// Number of the request. A later request of the agent has a higher number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The way in which the leader treats the request.
+    #[prost(enumeration = "stored_webhook::State", tag = "2")]
+    pub state: i32,
+    /// Time at which the cluster stored the request.
+    #[prost(message, optional, tag = "3")]
+    pub create_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Size of the encrypted request with its path and headers, in bytes.
+    #[prost(uint32, tag = "4")]
+    pub size_bytes: u32,
+    /// Reason why the request is deferred or kept, with the entry of `stored_paths`, in words.
+    #[prost(string, tag = "5")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `StoredWebhook`.
+pub mod stored_webhook {
+    /// The way in which the leader treats a request.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not used.
+        Unspecified = 0,
+        /// The leader delivers the request in its order, and later requests wait for it.
+        Queued = 1,
+        /// The request keeps failing. The leader repeats it, but later requests pass it.
+        Deferred = 2,
+        /// The leader has given up, and the request stays until somebody replays or discards it.
+        Kept = 3,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Queued => "STATE_QUEUED",
+                Self::Deferred => "STATE_DEFERRED",
+                Self::Kept => "STATE_KEPT",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_QUEUED" => Some(Self::Queued),
+                "STATE_DEFERRED" => Some(Self::Deferred),
+                "STATE_KEPT" => Some(Self::Kept),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for StoredWebhook {
+    const NAME: &'static str = "StoredWebhook";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.StoredWebhook".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.StoredWebhook".into()
+    }
+}
+/// Request for AgentService.ListWebhooks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListWebhooksRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ListWebhooksRequest {
+    const NAME: &'static str = "ListWebhooksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListWebhooksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListWebhooksRequest".into()
+    }
+}
+/// Response of AgentService.ListWebhooks.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ListWebhooksResponse {
+    /// All stored requests of the agent, the oldest first. An agent has at most 1024.
+    #[prost(message, repeated, tag = "1")]
+    pub webhooks: ::prost::alloc::vec::Vec<StoredWebhook>,
+}
+impl ::prost::Name for ListWebhooksResponse {
+    const NAME: &'static str = "ListWebhooksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ListWebhooksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ListWebhooksResponse".into()
+    }
+}
+/// Request for AgentService.ReplayWebhooks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ReplayWebhooksRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Ids of the requests to replay, from 1 to 1024. The server ignores requests that are gone.
+    #[prost(uint64, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    /// Idempotency key that the caller chooses; see CreateAgentRequest.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ReplayWebhooksRequest {
+    const NAME: &'static str = "ReplayWebhooksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplayWebhooksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplayWebhooksRequest".into()
+    }
+}
+/// Response of AgentService.ReplayWebhooks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ReplayWebhooksResponse {}
+impl ::prost::Name for ReplayWebhooksResponse {
+    const NAME: &'static str = "ReplayWebhooksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ReplayWebhooksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ReplayWebhooksResponse".into()
+    }
+}
+/// Request for AgentService.DiscardWebhooks.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DiscardWebhooksRequest {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Ids of the requests to discard, from 1 to 1024. The server ignores requests that are gone.
+    #[prost(uint64, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    /// Idempotency key that the caller chooses; see CreateAgentRequest.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for DiscardWebhooksRequest {
+    const NAME: &'static str = "DiscardWebhooksRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DiscardWebhooksRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DiscardWebhooksRequest".into()
+    }
+}
+/// Response of AgentService.DiscardWebhooks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct DiscardWebhooksResponse {}
+impl ::prost::Name for DiscardWebhooksResponse {
+    const NAME: &'static str = "DiscardWebhooksResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.DiscardWebhooksResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.DiscardWebhooksResponse".into()
     }
 }
 /// The variables, secrets and files that an agent has from its fleet.
@@ -7488,7 +7676,8 @@ pub mod agent_service_client {
         /// Deletes an agent.
         ///
         /// The agent disappears once its node has confirmed that none of its processes run. Its HOME stays
-        /// on the node's disk.
+        /// on the node's disk. The call fails with AGENT_HAS_WEBHOOKS while the agent has stored webhooks;
+        /// see DiscardWebhooks.
         pub async fn delete_agent(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteAgentRequest>,
@@ -7564,6 +7753,86 @@ pub mod agent_service_client {
             req.extensions_mut()
                 .insert(GrpcMethod::new("fleet.v1.AgentService", "TailAgentLogs"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Lists the stored webhooks that an agent has not accepted yet, without their contents.
+        pub async fn list_webhooks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWebhooksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AgentService/ListWebhooks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AgentService", "ListWebhooks"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Puts stored webhooks back into the agent's queue, in the order of their arrival.
+        ///
+        /// The leader then repeats them for another 24 hours.
+        pub async fn replay_webhooks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplayWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplayWebhooksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AgentService/ReplayWebhooks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AgentService", "ReplayWebhooks"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Deletes stored webhooks without delivering them. This cannot be undone.
+        pub async fn discard_webhooks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardWebhooksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.AgentService/DiscardWebhooks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.AgentService", "DiscardWebhooks"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
     }
 }
@@ -7691,7 +7960,8 @@ pub mod agent_service_server {
         /// Deletes an agent.
         ///
         /// The agent disappears once its node has confirmed that none of its processes run. Its HOME stays
-        /// on the node's disk.
+        /// on the node's disk. The call fails with AGENT_HAS_WEBHOOKS while the agent has stored webhooks;
+        /// see DiscardWebhooks.
         async fn delete_agent(
             &self,
             request: tonic::Request<super::DeleteAgentRequest>,
@@ -7719,6 +7989,32 @@ pub mod agent_service_server {
             request: tonic::Request<super::TailAgentLogsRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::TailAgentLogsStream>,
+            tonic::Status,
+        >;
+        /// Lists the stored webhooks that an agent has not accepted yet, without their contents.
+        async fn list_webhooks(
+            &self,
+            request: tonic::Request<super::ListWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWebhooksResponse>,
+            tonic::Status,
+        >;
+        /// Puts stored webhooks back into the agent's queue, in the order of their arrival.
+        ///
+        /// The leader then repeats them for another 24 hours.
+        async fn replay_webhooks(
+            &self,
+            request: tonic::Request<super::ReplayWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplayWebhooksResponse>,
+            tonic::Status,
+        >;
+        /// Deletes stored webhooks without delivering them. This cannot be undone.
+        async fn discard_webhooks(
+            &self,
+            request: tonic::Request<super::DiscardWebhooksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardWebhooksResponse>,
             tonic::Status,
         >;
     }
@@ -8436,6 +8732,141 @@ pub mod agent_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AgentService/ListWebhooks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListWebhooksSvc<T: AgentService>(pub Arc<T>);
+                    impl<
+                        T: AgentService,
+                    > tonic::server::UnaryService<super::ListWebhooksRequest>
+                    for ListWebhooksSvc<T> {
+                        type Response = super::ListWebhooksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListWebhooksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentService>::list_webhooks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListWebhooksSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AgentService/ReplayWebhooks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplayWebhooksSvc<T: AgentService>(pub Arc<T>);
+                    impl<
+                        T: AgentService,
+                    > tonic::server::UnaryService<super::ReplayWebhooksRequest>
+                    for ReplayWebhooksSvc<T> {
+                        type Response = super::ReplayWebhooksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReplayWebhooksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentService>::replay_webhooks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplayWebhooksSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.AgentService/DiscardWebhooks" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardWebhooksSvc<T: AgentService>(pub Arc<T>);
+                    impl<
+                        T: AgentService,
+                    > tonic::server::UnaryService<super::DiscardWebhooksRequest>
+                    for DiscardWebhooksSvc<T> {
+                        type Response = super::DiscardWebhooksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardWebhooksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentService>::discard_webhooks(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardWebhooksSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -34763,6 +35194,8 @@ crate::codec::messages_of_calls!(
     DeleteSecretResponse,
     DemoteNodeRequest,
     DemoteNodeResponse,
+    DiscardWebhooksRequest,
+    DiscardWebhooksResponse,
     DismissLossRequest,
     DismissLossResponse,
     DrainNodeRequest,
@@ -34887,6 +35320,8 @@ crate::codec::messages_of_calls!(
     ListVotersResponse,
     ListWaitingPersonsRequest,
     ListWaitingPersonsResponse,
+    ListWebhooksRequest,
+    ListWebhooksResponse,
     MoveAgentRequest,
     MoveAgentResponse,
     OpenConnectionRequest,
@@ -34919,6 +35354,8 @@ crate::codec::messages_of_calls!(
     ReplaceHomeResponse,
     ReplaceSealingKeyRequest,
     ReplaceSealingKeyResponse,
+    ReplayWebhooksRequest,
+    ReplayWebhooksResponse,
     ResetConfigRequest,
     ResetConfigResponse,
     RestartAgentRequest,

@@ -2,22 +2,35 @@
 
 use fleet_core::{
     Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation as Op, Record,
-    commands::{CountWebhooks, RemoveWebhook, StoreWebhook},
-    model::{Webhook, WebhookCounts, WebhookFailures, WebhookFate},
+    commands::{CountWebhooks, RemoveWebhook, SteerWebhooks, StoreWebhook, WebhookStep},
+    model::{Webhook, WebhookCounts, WebhookFailures, WebhookFate, WebhookStage},
 };
 use fleet_proto::convert::storage::{encode_key, is_queued_work};
 use fleet_types::Timestamp;
 
 use super::{agent, spec};
 
-pub fn records() -> [Record; 2] {
-    let webhook = Webhook {
+fn webhook() -> Webhook {
+    Webhook {
         agent: agent(),
         serial: 1_024,
         sealed: vec![5; 40],
         stored: Timestamp(9),
         sender: None,
-    };
+        stage: WebhookStage::Queued,
+        why: String::new(),
+        replayed: Timestamp(0),
+    }
+}
+
+/// Returns a deferred and a kept webhook.
+pub fn set_aside() -> [Record; 2] {
+    [WebhookStage::Deferred, WebhookStage::Kept].map(|stage| {
+        Record::Webhook(Webhook { stage, why: "401".into(), replayed: Timestamp(10), ..webhook() })
+    })
+}
+
+pub fn records() -> [Record; 2] {
     let counts = WebhookCounts {
         delivered: 1,
         dropped: 2,
@@ -30,7 +43,7 @@ pub fn records() -> [Record; 2] {
         last_loss: "old".into(),
         lost_at: Timestamp(8),
     };
-    [Record::Webhook(webhook), Record::WebhookCounts(agent(), Box::new(counts))]
+    [Record::Webhook(webhook()), Record::WebhookCounts(agent(), Box::new(counts))]
 }
 
 pub fn operations() -> Vec<Op> {
@@ -38,6 +51,14 @@ pub fn operations() -> Vec<Op> {
         WebhookFailures { refused: 1, failed: 2, since_success: Some(0), why: "away".into() };
     let remove = |fate| {
         Op::RemoveWebhook(RemoveWebhook { agent: agent(), serial: 1_024, fate, why: "old".into() })
+    };
+    let steer = |step| {
+        Op::SteerWebhooks(SteerWebhooks {
+            agent: agent(),
+            serials: vec![1_024],
+            step,
+            why: "401".into(),
+        })
     };
     let spec = AgentSpec { stored_paths: ["/in".into()].into(), ..spec() };
     let agents =
@@ -53,14 +74,17 @@ pub fn operations() -> Vec<Op> {
             agents,
             admission: Admission::Unchecked,
         }),
+        steer(WebhookStep::Defer),
+        steer(WebhookStep::Keep),
+        steer(WebhookStep::Replay),
+        steer(WebhookStep::Discard),
     ]
 }
 
 /// Returns a webhook with a sender, its command, and an agent that limits its senders.
 pub fn limited() -> (Record, [Op; 2]) {
     let sender = Some(7);
-    let webhook =
-        Webhook { agent: agent(), serial: 1_024, sealed: vec![5], stored: Timestamp(9), sender };
+    let webhook = Webhook { sealed: vec![5], sender, ..webhook() };
     let store = StoreWebhook { agent: agent(), sealed: vec![5], sender };
     let spec = AgentSpec { limit_senders: true, ..spec() };
     let agents =

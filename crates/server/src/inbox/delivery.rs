@@ -1,7 +1,8 @@
 //! Sends the stored requests to their agents while this node leads, one at a time for each agent.
 //!
-//! A request leaves its queue only after the agent's answer, and the agent's node holds a 2xx until
-//! a keeper has the HOME. After the loss of either node, the agent may so get a request twice.
+//! A request leaves the state only after the agent's 2xx, once a keeper has the HOME. After the
+//! loss of a node, the agent may so get a request twice. The leader drops no request: one that the
+//! agent refuses, or fails for a day, is kept until somebody replays or discards it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -12,41 +13,32 @@ use fleet_control::{
 };
 use fleet_core::{
     Agent, Operation, State,
-    commands::RemoveWebhook,
-    model::{Webhook, WebhookFate},
+    commands::{RemoveWebhook, SteerWebhooks, WebhookStep},
+    model::{Webhook, WebhookFate, WebhookStage},
 };
 use fleet_ingress::{Backend, Connection, webhooks::deliver};
-use fleet_proto::{
-    convert::api::timestamp, error::reason, storage::HttpRequest, v1::agent::State as AgentState,
-};
+use fleet_proto::{error::reason, storage::HttpRequest, v1::agent::State as AgentState};
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Generation, limits::WEBHOOKS_KEPT_MS};
+use fleet_types::{AgentId, Generation, limits::WEBHOOKS_REPEATED_MS};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
-use super::service::{path_of, running, stored_as};
+use super::{
+    service::{path_of, running, stored_as},
+    turns::Turns,
+};
 
 /// Time for which the leader collects log entries before it looks for new queues.
 const GATHER: Duration = Duration::from_millis(20);
-/// Least time from one attempt to the next to reach an agent that is away.
+/// Least time from one attempt to the next to reach an agent that is away, or with a deferred
+/// request.
 const AWAY_PAUSE: Duration = Duration::from_secs(1);
 /// Longest time for one attempt to reach an agent.
 const OPENING_MAX: Duration = Duration::from_secs(3);
-/// Longest pause after an attempt that the agent has failed.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// Failed attempts after which a request is dropped. Their pauses add up to 91 s.
-const FAILURES_MAX: u32 = 8;
-/// Pause after an agent has asked for a later attempt.
-const BUSY_PAUSE: Duration = Duration::from_secs(2);
-/// Number of such answers after which a request is dropped. A gateway may drain for 315 s.
-const BUSY_MAX: u32 = 300;
 /// Time after an absence in which a 404 may mean that the agent lacks some of its routes yet.
 const WARM_UP: Duration = Duration::from_secs(30);
-
-/// Longest time for which a queue waits for a copy for which the agent's node has stopped waiting.
-const COPY_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The result of one attempt.
 enum Attempt {
@@ -79,7 +71,8 @@ impl Courier {
         let mut served: BTreeSet<AgentId> = BTreeSet::new();
         loop {
             let new: Vec<AgentId> = self.api.raft.read(|state| {
-                state.agents_with_webhooks().filter(|id| !served.contains(id)).cloned().collect()
+                let unserved = state.agents_with_webhooks().filter(|id| !served.contains(id));
+                unserved.filter(|id| state.waiting_webhooks(id).next().is_some()).cloned().collect()
             });
             for id in new {
                 served.insert(id.clone());
@@ -93,31 +86,66 @@ impl Courier {
         }
     }
 
+    /// Tries the requests of an agent until none waits any more.
     async fn empty_queue(self, id: AgentId) -> AgentId {
+        let mut turns: Turns = Turns::default();
         let mut back_since: Instant = Instant::now();
-        let mut uncopied_since: Option<Instant> = None;
-        while let Some(webhook) = self.api.raft.read(|state| state.webhooks_of(&id).next().cloned())
-        {
-            let settling = self.settle(&webhook, &mut back_since, &mut uncopied_since);
-            let Some((fate, why)) = Box::pin(settling).await else {
-                continue;
-            };
-            if fate != WebhookFate::Delivered {
-                tracing::warn!(agent = %id, "a stored webhook is lost: {why}");
-            }
-            let remove: RemoveWebhook =
-                RemoveWebhook { agent: id.clone(), serial: webhook.serial, fate, why };
-            while self.api.proposer.submit(Operation::RemoveWebhook(remove.clone())).await.is_err()
-            {
-                sleep(AWAY_PAUSE).await;
+        loop {
+            let (is_empty, next): (bool, Option<Webhook>) = self.api.raft.read(|state| {
+                let waiting: Vec<&Webhook> = state.waiting_webhooks(&id).collect();
+                (waiting.is_empty(), turns.next(&waiting).cloned())
+            });
+            match next {
+                Some(webhook) => {
+                    Box::pin(self.take_turn(&webhook, &mut turns, &mut back_since)).await
+                }
+                None if is_empty => return id,
+                None => sleep(AWAY_PAUSE).await,
             }
         }
-        id
     }
 
-    fn is_first(&self, webhook: &Webhook) -> bool {
-        let first = |state: &State| Some(state.webhooks_of(&webhook.agent).next()?.serial);
-        self.api.raft.read(first) == Some(webhook.serial)
+    fn is_waiting(&self, webhook: &Webhook) -> bool {
+        self.api.raft.read(|state| {
+            state.waiting_webhooks(&webhook.agent).any(|it| it.serial == webhook.serial)
+        })
+    }
+
+    /// Removes a request that the agent has accepted.
+    async fn remove(&self, webhook: &Webhook) {
+        let remove: Operation = Operation::RemoveWebhook(RemoveWebhook {
+            agent: webhook.agent.clone(),
+            serial: webhook.serial,
+            fate: WebhookFate::Delivered,
+            why: String::new(),
+        });
+        while self.api.proposer.submit(remove.clone()).await.is_err() {
+            sleep(AWAY_PAUSE).await;
+        }
+    }
+
+    /// Defers or keeps a request. If the log does not take that, as during an upgrade, the request
+    /// comes here again in its next turn.
+    async fn set_aside(
+        &self,
+        webhook: &Webhook,
+        turns: &mut Turns,
+        step: WebhookStep,
+        why: String,
+    ) {
+        turns.defer(webhook, clock::cluster_now());
+        if step == WebhookStep::Defer && webhook.stage == WebhookStage::Deferred {
+            return sleep(AWAY_PAUSE).await;
+        }
+        let Webhook { agent, serial, .. } = webhook;
+        let steer =
+            SteerWebhooks { agent: agent.clone(), serials: vec![*serial], step, why: why.clone() };
+        match self.api.proposer.submit(Operation::SteerWebhooks(steer)).await {
+            Ok(_) => tracing::warn!(%agent, id = serial, ?step, "a stored webhook fails: {why}"),
+            Err(error) => {
+                tracing::debug!(%agent, id = serial, "cannot set a webhook aside: {error}")
+            }
+        }
     }
 
     /// Returns the state of an agent that should run and has a node.
@@ -134,7 +162,7 @@ impl Courier {
             let listed: Option<&str> =
                 state.agent(&webhook.agent).and_then(|it| stored_as(it, path));
             let listed: &str = listed.unwrap_or("a former stored path");
-            format!("the request of {} for {listed:.100}", timestamp(webhook.stored))
+            format!("the request for {listed:.100}")
         })
     }
 
@@ -147,36 +175,23 @@ impl Courier {
     }
 
     /// Waits until a keeper has the agent's files, because no sender waits for a stored request.
-    /// Returns false if the agent has left its node first.
-    ///
-    /// The limit counts from `uncopied_since`, so that a broken keeper delays a queue only once.
-    async fn await_copy(
-        &self,
-        id: &AgentId,
-        generation: Option<Generation>,
-        uncopied_since: &mut Option<Instant>,
-    ) -> bool {
+    /// Returns false if the agent has left its node first, or somebody has discarded the request.
+    async fn await_copy(&self, webhook: &Webhook, generation: Option<Generation>) -> bool {
+        let id: &AgentId = &webhook.agent;
         let answered: Instant = Instant::now();
-        let end: Instant = *uncopied_since.get_or_insert(answered) + COPY_WAIT_MAX;
         let is_due = |state: &State| {
             state.agent(id).is_some_and(|agent| self.api.copies.is_due(state, agent, answered))
         };
-        while Instant::now() < end && self.generation_of(id) == generation {
+        while self.generation_of(id) == generation && self.is_waiting(webhook) {
             if !self.api.raft.read(is_due) {
-                *uncopied_since = None;
-                break;
+                return self.generation_of(id) == generation;
             }
             sleep(AWAY_PAUSE).await;
         }
-        self.generation_of(id) == generation
+        false
     }
 
-    async fn attempt(
-        &self,
-        webhook: &Webhook,
-        request: &HttpRequest,
-        uncopied_since: &mut Option<Instant>,
-    ) -> Attempt {
+    async fn attempt(&self, webhook: &Webhook, request: &HttpRequest) -> Attempt {
         let generation: Option<Generation> = self.generation_of(&webhook.agent);
         if self.state_of(&webhook.agent).is_none() {
             return Attempt::Away;
@@ -190,83 +205,64 @@ impl Courier {
             _ => return Attempt::Away,
         };
         // A newer leader may have delivered the request, or a new agent may have taken the name.
-        if self.api.raft.linearize().await.is_err() || !self.is_first(webhook) {
+        if self.api.raft.linearize().await.is_err() || !self.is_waiting(webhook) {
             return Attempt::Away;
         }
         let Some((status, is_copied)) = deliver(connection, request).await else {
             return Attempt::Sent(None);
         };
-        if is_copied {
-            uncopied_since.take_if(|_| status < 300);
-        } else if !self.await_copy(&webhook.agent, generation, uncopied_since).await {
+        if !is_copied && !self.await_copy(webhook, generation).await {
             return Attempt::Away;
         }
         Attempt::Sent(Some(status))
     }
 
-    /// Tries a request until its fate is decided; none if the request has left the queue meanwhile.
-    async fn settle(
-        &self,
-        webhook: &Webhook,
-        back_since: &mut Instant,
-        uncopied_since: &mut Option<Instant>,
-    ) -> Option<(WebhookFate, String)> {
+    /// Makes one attempt for a request, acts on the result, and pauses after a failure.
+    async fn take_turn(&self, webhook: &Webhook, turns: &mut Turns, back_since: &mut Instant) {
+        use WebhookStep::{Defer, Keep};
         let keys: &Keyring = &self.api.secrets.sealing;
         let Some(request) = open_webhook(keys, &webhook.agent, &webhook.sealed) else {
-            return Some((WebhookFate::Dropped, "a request could not be decrypted".into()));
+            let why: String = "the request could not be decrypted".into();
+            return self.set_aside(webhook, turns, Keep, why).await;
         };
-        let lost = |fate: WebhookFate, why: &str| {
-            Some((fate, format!("{} {why}", self.describe(webhook, path_of(&request)))))
-        };
+        let why = |words: &str| format!("{} {words}", self.describe(webhook, path_of(&request)));
         if let Some(accepted_by) = request.accepted_by_generation.map(Generation)
-            && self.await_copy(&webhook.agent, Some(accepted_by), uncopied_since).await
+            && self.await_copy(webhook, Some(accepted_by)).await
         {
-            return Some((WebhookFate::Delivered, String::new()));
+            return self.remove(webhook).await;
         }
-        let mut failures: u32 = 0;
-        let mut busy: u32 = 0;
-        while self.is_first(webhook) {
-            if clock::cluster_now() >= webhook.stored.plus_ms(WEBHOOKS_KEPT_MS) {
-                return lost(WebhookFate::Expired, "has expired");
-            }
-            if self.state_of(&webhook.agent) == Some(AgentState::Starting) {
+        if clock::cluster_now() >= webhook.due_since().plus_ms(WEBHOOKS_REPEATED_MS) {
+            return self.set_aside(webhook, turns, Keep, why("was not accepted in 24 hours")).await;
+        }
+        if self.state_of(&webhook.agent) == Some(AgentState::Starting) {
+            *back_since = Instant::now();
+        }
+        let is_warm: bool = back_since.elapsed() >= WARM_UP;
+        let began: Instant = Instant::now();
+        let status: Option<u16> = match self.attempt(webhook, &request).await {
+            Attempt::Away => {
+                // A node holds the attempt while the agent wakes, which is pause enough.
+                sleep(AWAY_PAUSE.saturating_sub(began.elapsed())).await;
                 *back_since = Instant::now();
+                return;
             }
-            let is_warm: bool = back_since.elapsed() >= WARM_UP;
-            let began: Instant = Instant::now();
-            let status: Option<u16> = match self.attempt(webhook, &request, uncopied_since).await {
-                Attempt::Away => {
-                    // A node holds the attempt while the agent wakes, which is pause enough.
-                    sleep(AWAY_PAUSE.saturating_sub(began.elapsed())).await;
-                    *back_since = Instant::now();
-                    continue;
-                }
-                Attempt::Closed if is_warm => {
-                    return lost(WebhookFate::Dropped, "has a path that is not public");
-                }
-                // The agent's node may not have heard of a new path yet.
-                Attempt::Closed => Some(404),
-                Attempt::Sent(status) => status,
-            };
-            let answer: String = status.map_or_else(|| "no answer".into(), |it| it.to_string());
-            let is_busy: bool =
-                matches!(status, Some(429 | 503)) || status == Some(404) && !is_warm;
-            match status {
-                Some(200..300) => return Some((WebhookFate::Delivered, String::new())),
-                _ if is_busy => busy += 1,
-                None | Some(408 | 500..) => failures += 1,
-                Some(_) => {
-                    return lost(WebhookFate::Dropped, &format!("got {answer} from the agent"));
-                }
+            Attempt::Closed if is_warm => {
+                return self.set_aside(webhook, turns, Keep, why("has no public path")).await;
             }
-            if failures == FAILURES_MAX || busy == BUSY_MAX {
-                let why: String =
-                    format!("got {answer} in the last of {} attempts", failures + busy);
-                return lost(WebhookFate::Dropped, &why);
-            }
-            let backoff: Duration = Duration::from_millis(500 << failures).min(BACKOFF_MAX);
-            sleep(if is_busy { BUSY_PAUSE } else { backoff }).await;
+            // The agent's node may not have heard of a new path yet.
+            Attempt::Closed => Some(404),
+            Attempt::Sent(Some(200..300)) => return self.remove(webhook).await,
+            Attempt::Sent(status) => status,
+        };
+        let answer: String =
+            status.map_or_else(|| "got no answer".into(), |it| format!("got {it}"));
+        let is_busy: bool = matches!(status, Some(429 | 503)) || status == Some(404) && !is_warm;
+        if !is_busy && !matches!(status, None | Some(408 | 500..)) {
+            return self.set_aside(webhook, turns, Keep, why(&answer)).await;
         }
-        None
+        match turns.fail(began.elapsed(), is_busy) {
+            Some(pause) => sleep(pause).await,
+            None => self.set_aside(webhook, turns, Defer, why(&answer)).await,
+        }
     }
 }

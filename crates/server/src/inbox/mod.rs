@@ -7,6 +7,7 @@
 //! - `service.rs` answers on voters, and passes calls on to the leader. Read this file first.
 //! - `rate.rs` limits how fast strangers can write to the log.
 //! - `delivery.rs` runs on the leader, and sends the stored requests to their agents.
+//! - `turns.rs` decides which request of an agent comes next, and when.
 //!
 //! This folder may import `access`.
 
@@ -15,6 +16,7 @@ mod delivery;
 mod rate;
 mod service;
 mod signatures;
+mod turns;
 
 pub(crate) use client::Client;
 pub(crate) use delivery::Courier;

@@ -142,7 +142,7 @@ impl Service {
                 is_signed: agent
                     .is_some_and(|it| super::signatures::signed_path(it, path).is_some()),
                 must_queue: agent
-                    .is_some_and(|it| !is_up(it) || state.webhooks_of(id).next().is_some()),
+                    .is_some_and(|it| !is_up(it) || state.queued_webhooks(id).next().is_some()),
                 is_failing: state.webhook_counts().get(id).is_some_and(|it| it.in_a_row > 0),
                 copied_generation: agent
                     .filter(|it| self.api.copies.keepers(state, it).is_some())
@@ -191,8 +191,9 @@ impl Service {
         let bytes: usize = sealed.len();
         let sender: Option<u64> = self.limited_sender(&agent, path_of(&request), &call.sender);
         // Check before the proposal, because a rejected command takes room in the log, too.
+        let rules: u32 = raft.rules();
         raft.read(|state| state.check_sender_room(&agent, sender, bytes))
-            .and_then(|()| raft.read(|state| state.check_webhook_room(&agent, bytes)))
+            .and_then(|()| raft.read(|state| state.check_webhook_room(&agent, bytes, rules)))
             .and_then(|()| {
                 let mut rates = self.rates.lock().expect("no holder panics");
                 rates.admit(&agent, sender, bytes, Instant::now())

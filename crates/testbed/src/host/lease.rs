@@ -143,7 +143,11 @@ impl ScriptedHost {
                 .collect(),
             installed: self.installed(),
             version: env!("CARGO_PKG_VERSION").into(),
-            rules: if self.sickness().is_outdated { OLDEST_PEER - 1 } else { fleet_core::RULES },
+            rules: match self.sickness() {
+                it if it.is_outdated => OLDEST_PEER - 1,
+                it if it.has_older_rules => OLDEST_PEER,
+                _ => fleet_core::RULES,
+            },
             capacity: Some(Resources {
                 memory_bytes: 64 << 30,
                 cpu_millis: 16_000,

@@ -28,6 +28,8 @@ pub struct Sickness {
     pub is_disk_read_only: bool,
     /// The host registers as one of a release before the oldest peer.
     pub is_outdated: bool,
+    /// The host registers as one of the oldest peer's release.
+    pub has_older_rules: bool,
     /// Reported duration of a sync, in milliseconds.
     pub sync_ms: u64,
 }

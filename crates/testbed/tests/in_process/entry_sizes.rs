@@ -172,7 +172,8 @@ fn the_queues_of_deleted_agents_end_in_steps_and_reach_no_new_agent() {
         let store = StoreWebhook { agent: id(AGENTS[number % 2]), sealed: vec![1], sender: None };
         log.apply(Operation::StoreWebhook(store), None).unwrap();
     }
-    log.entry(deletions());
+    // Only a purge deletes agents that have webhooks.
+    log.entry(AGENTS.map(|it| Operation::PurgeHome(fleet_core::PurgeHome { agent: id(it) })));
     assert_eq!(log.apply(create("f/b"), None).unwrap_err().reason(), "OVERLOADED");
     log.sweep();
     assert_eq!(log.count(TaskReason::AgentDeleted), MANY);

@@ -30,6 +30,7 @@ mod health;
 mod hosting;
 mod http_api;
 mod http_tasks;
+mod kept_webhooks;
 mod large_files;
 mod leaders;
 mod loops;

@@ -10,14 +10,14 @@ use std::{
 
 use fleet_proto::{
     error::reason,
-    v1::{CreateAgentRequest, DeleteAgentRequest, Role, WebhookStatus},
+    v1::{CreateAgentRequest, Role, WebhookStatus},
 };
-use fleet_testbed::{Testbed, agent_name, agent_request, http::Server, jump, run, within};
+use fleet_testbed::{Testbed, agent_request, http::Server, run, within};
 use hyper::{Request, Response};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Creates `f/a` with the stored paths `/in/*` and the ordinary path `/plain`. Nothing listens yet.
-async fn create(bed: &Testbed) {
+pub async fn create(bed: &Testbed) {
     let request = agent_request("f/a", |it| {
         it.public_paths = [("/in/*".into(), 0), ("/plain".into(), 0)].into();
         it.stored_paths = vec!["/in/*".into()];
@@ -27,7 +27,7 @@ async fn create(bed: &Testbed) {
 }
 
 /// Lets the agent listen, and answer with the status in the query or else the returned status.
-async fn listen(bed: &Testbed) -> (Server, Arc<AtomicU16>) {
+pub async fn listen(bed: &Testbed) -> (Server, Arc<AtomicU16>) {
     let status = Arc::new(AtomicU16::new(200));
     let usual = status.clone();
     let port = Server::start(move |request| {
@@ -41,13 +41,13 @@ async fn listen(bed: &Testbed) -> (Server, Arc<AtomicU16>) {
 }
 
 /// Sends a request once, as a sender with a timeout of 10 s does.
-async fn post(bed: &Testbed, node: usize, path: &str, body: &str) -> u16 {
+pub async fn post(bed: &Testbed, node: usize, path: &str, body: &str) -> u16 {
     let head = Request::post(format!("/a/f/a{path}")).header("x-forwarded-for", "192.0.2.1");
     let sending = bed.node(node).public.send(head, body.into());
     timeout(Duration::from_secs(10), Box::pin(sending)).await.expect("an answer in time").status
 }
 
-async fn counts_when(
+pub async fn counts_when(
     bed: &Testbed,
     seconds: u64,
     is_reached: fn(&WebhookStatus) -> bool,
@@ -56,7 +56,7 @@ async fn counts_when(
         .await
 }
 
-fn bodies(port: &Server) -> Vec<String> {
+pub fn bodies(port: &Server) -> Vec<String> {
     port.requests().into_iter().map(Request::into_body).collect()
 }
 
@@ -125,57 +125,6 @@ fn a_request_stays_unchanged_until_the_agent_has_answered_and_nothing_overtakes_
             assert_eq!((next.body().as_str(), large.body().len()), ("next", 70_000));
         }
         assert_eq!(counts_when(bed, 1, |it| it.delivered == 4).await.copies, 1);
-    });
-}
-
-#[test]
-fn a_request_that_always_fails_is_dropped_and_named() {
-    run(async |bed| {
-        bed.create_fleet("f").await;
-        create(bed).await;
-        for (path, body) in [("/in/x?401", "forged"), ("/in/secret?500", "bad"), ("/in/x", "good")]
-        {
-            assert_eq!(post(bed, 1, path, body).await, 202);
-        }
-        for path in ["/other", "/in/../other"] {
-            assert_eq!(post(bed, 1, path, "").await, 404);
-        }
-        let (port, _) = listen(bed).await;
-        sleep(Duration::from_secs(46)).await;
-        assert_eq!(bed.problem("WEBHOOKS_WAITING").await.unwrap().subject, agent_name("f/a"));
-        sleep(Duration::from_secs(46)).await;
-        let counts = counts_when(bed, 2, |it| it.waiting == 0).await;
-        assert_eq!(bodies(&port), [&["forged"][..], &["bad"; 8], &["good"]].concat());
-        assert_eq!((counts.delivered, counts.dropped), (1, 2));
-        let message = bed.problem("WEBHOOKS_LOST").await.unwrap().message;
-        assert!(message.ends_with("for /in/* got 500 in the last of 8 attempts"), "{message}");
-        assert_eq!(bed.problem("WEBHOOKS_WAITING").await, None);
-    });
-}
-
-#[test]
-fn a_queue_outlasts_a_stop_for_a_day_and_ends_with_its_agent() {
-    run(async |bed| {
-        bed.create_fleet("f").await;
-        create(bed).await;
-        assert_eq!(post(bed, 1, "/in/x", "deleted").await, 202);
-        let delete = DeleteAgentRequest { name: agent_name("f/a"), ..Default::default() };
-        bed.agents().delete_agent(delete).await.unwrap();
-        assert_eq!(post(bed, 1, "/in/x", "").await, 404);
-        sleep(Duration::from_secs(3)).await;
-        create(bed).await;
-        assert_eq!(post(bed, 1, "/in/x", "old").await, 202);
-        sleep(Duration::from_secs(30)).await;
-        assert_eq!(post(bed, 1, "/in/x", "young").await, 202);
-        bed.stop_agent("f/a").await;
-        assert_eq!(post(bed, 1, "/in/x", "").await, 404);
-        jump(Duration::from_secs(24 * 3_600 - 30));
-        assert_eq!(counts_when(bed, 2, |it| it.expired == 1).await.waiting, 1);
-        assert!(bed.problem("WEBHOOKS_LOST").await.unwrap().message.ends_with("has expired"));
-        let (port, _) = listen(bed).await;
-        bed.start_agent("f/a").await;
-        counts_when(bed, 20, |it| it.waiting == 0).await;
-        assert_eq!(bodies(&port), ["young"]);
     });
 }
 
@@ -368,6 +317,29 @@ fn a_present_agent_gets_an_uncopied_request_again_only_after_the_loss_of_its_nod
         bed.node(2).fall_silent();
         counts_when(bed, 150, |it| it.delivered == 2).await;
         assert_eq!(bodies(&port), ["copied later", "lost", "lost"]);
+    });
+}
+
+#[test]
+fn an_uncopied_request_stays_stored_for_as_long_as_its_copy_takes() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        create(bed).await;
+        bed.bring("f/a", 2).await;
+        sleep(Duration::from_secs(10)).await;
+        bed.stall_copies("f/a", Some(1));
+        let port = Server::start(|_| {
+            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
+        })
+        .await;
+        bed.serve_port("f/a", 0, &port);
+        assert_eq!(post(bed, 1, "/in/x", "order").await, 200);
+        sleep(Duration::from_secs(200)).await;
+        counts_when(bed, 1, |it| (it.waiting, it.delivered) == (1, 0)).await;
+        bed.stall_copies("f/a", None);
+        counts_when(bed, 130, |it| (it.waiting, it.delivered) == (0, 1)).await;
+        assert_eq!(bodies(&port), ["order"]);
     });
 }
 

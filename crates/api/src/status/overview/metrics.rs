@@ -231,6 +231,8 @@ impl Scrape {
     fn of_webhooks(&self, state: &State) {
         let help: &str = "Number of stored webhooks that wait for the agent.";
         let waiting: GaugeVec = self.gauge("fleet_webhooks_waiting", help, &["fleet", "agent"]);
+        let help: &str = "Number of stored webhooks that stay until a replay or a discard.";
+        let kept: GaugeVec = self.gauge("fleet_webhooks_kept", help, &["fleet", "agent"]);
         let options: Opts = Opts::new("fleet_webhooks_total", "Stored and failed webhooks.");
         let ended: CounterVec = self
             .add(CounterVec::new(options, &["fleet", "agent", "outcome"]).expect("a valid name"));
@@ -238,11 +240,12 @@ impl Scrape {
             let [fleet, agent]: [&str; 2] = [id.fleet.as_str(), id.agent.as_str()];
             waiting
                 .with_label_values(&[fleet, agent])
-                .set(float(state.webhooks_of(id).count() as u64));
+                .set(float(state.waiting_webhooks(id).count() as u64));
+            kept.with_label_values(&[fleet, agent])
+                .set(float(state.kept_webhooks(id).count() as u64));
             for (outcome, count) in [
                 ("delivered", counts.delivered),
-                ("dropped", counts.dropped),
-                ("expired", counts.expired),
+                ("dropped", counts.dropped + counts.expired),
                 ("refused", counts.refused),
                 ("failed", counts.failed),
             ] {

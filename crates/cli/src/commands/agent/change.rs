@@ -19,7 +19,7 @@ use crate::{
     args::Wait,
     client::{call, request_id},
     commands::task::warn_of_interruption,
-    lookup::{get_agent, parse_agent},
+    lookup::parse_agent,
 };
 
 /// Arguments of the commands that change several agents in the same way.
@@ -59,26 +59,13 @@ pub async fn ask(client: &Client, name: &str, change: Change) -> Result<(), Stat
     }
 }
 
-/// Returns the number of an agent's stored webhooks. The command itself reports every error.
-async fn queued_webhooks(client: &Client, name: &str) -> Option<u32> {
-    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
-    let asking = tokio::time::timeout(TIMEOUT, Box::pin(get_agent(client, name)));
-    Some(asking.await.ok()?.ok()?.agent?.webhooks?.waiting)
-}
-
 /// Changes one agent and returns the result as a sentence.
 async fn one(client: &Client, agent: &str, change: Change, wait: Wait) -> Result<String> {
     let (id, name) = parse_agent(agent)?;
     if !matches!(change, Change::Start) {
         warn_of_interruption(client, &id).await;
     }
-    let is_deletion: bool = matches!(change, Change::Delete);
-    let queued: u32 =
-        if is_deletion { queued_webhooks(client, &name).await.unwrap_or(0) } else { 0 };
     ask(client, &name, change).await?;
-    if queued > 0 {
-        eprintln!("warning: {queued} stored webhooks of agent {agent} are deleted undelivered");
-    }
     if wait.no_wait {
         return Ok(match change {
             Change::Start => format!("agent {agent} will start"),

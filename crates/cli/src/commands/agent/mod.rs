@@ -28,6 +28,7 @@ mod several;
 pub mod sheet;
 pub mod update;
 mod web_chat;
+mod webhooks;
 
 use std::{collections::BTreeMap, process::ExitCode};
 
@@ -212,6 +213,9 @@ pub enum Agent {
     /// List, replace, export and import the HOME of an agent
     #[command(subcommand, alias = "homes")]
     Home(Home),
+    /// List, replay and discard the stored webhooks that an agent has not accepted
+    #[command(subcommand)]
+    Webhooks(webhooks::Webhooks),
     /// Show the output of an agent
     #[command(alias = "log")]
     Logs(logs::Logs),
@@ -352,6 +356,7 @@ pub async fn run(global: &Global, command: Agent) -> Result<ExitCode> {
             events::show(global, &client, request, latest).await?;
         }
         Agent::Home(command) => home::run(global, &client, command).await?,
+        Agent::Webhooks(command) => webhooks::run(global, &client, command).await?,
         Agent::Start(named) => return change::all(&client, &named, Change::Start).await,
         Agent::Stop(named) => return change::all(&client, &named, Change::Stop).await,
         Agent::Restart(args) => return interrupt::restart(&client, &args).await,

@@ -211,13 +211,13 @@ fn channels(agent: &Agent) -> String {
     lines.collect::<Vec<_>>().join("; ")
 }
 
-/// Returns the counts of an agent's webhooks, with the last failure and the last loss.
+/// Returns the counts of an agent's webhooks, with the last failure.
 fn webhooks(status: &WebhookStatus) -> String {
     let counts: [(u64, &str); 6] = [
         (status.waiting.into(), "waiting"),
         (status.delivered, "delivered late"),
+        (status.kept.into(), "kept"),
         (status.dropped, "dropped"),
-        (status.expired, "expired"),
         (status.refused, "refused"),
         (status.failed, "failed"),
     ];
@@ -232,9 +232,6 @@ fn webhooks(status: &WebhookStatus) -> String {
     }
     if let Some(time) = &status.last_failure_time {
         lines.push(format!("last failure {} ago: {}", age(Some(time)), status.last_failure));
-    }
-    if let Some(time) = &status.last_loss_time {
-        lines.push(format!("last loss {} ago: {}", age(Some(time)), status.last_loss));
     }
     if status.copies == 1 {
         lines.push("stored on one machine only, because only one node votes".into());

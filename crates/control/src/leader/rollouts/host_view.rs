@@ -144,15 +144,15 @@ impl Hosts for HostView<'_> {
         self.copies.ask_for_copy(agent, to) || !self.copies.is_coming(agent, to)
     }
 
-    /// The wait needs no limit of its own, because stored webhooks expire. An undo does not wait,
-    /// because the bot may be unable to take them.
+    /// The wait needs no limit of its own, because the leader repeats a webhook only for a day. An
+    /// undo does not wait, because the bot may be unable to take them.
     fn awaited_webhooks(&self, agent: &Agent, change: &Rollout) -> Option<String> {
-        let count: usize = self.state.webhooks_of(&agent.id).count();
+        let count: usize = self.state.waiting_webhooks(&agent.id).count();
         let is_hurried: bool = self.observed.turns.is_hurried(&agent.id.fleet, change);
         (count > 0 && !is_hurried && !change.is_urgent()).then(|| {
             format!(
                 "first takes its stored messages ({count}), for which it must run; `fleet-cluster \
-                 change resume {} {} --now` gives them up",
+                 change resume {} {} --now` leaves them undelivered",
                 agent.id.fleet, change.number
             )
         })

@@ -9,10 +9,11 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Lifecycle,
     rejection::Rejection,
+    rules::RULES_OF_KEPT_WEBHOOKS,
     state::State,
 };
 
-/// Deletes an agent.
+/// Deletes an agent that has no stored webhooks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteAgent {
     /// The agent.
@@ -21,6 +22,20 @@ pub struct DeleteAgent {
 
 impl Apply for DeleteAgent {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        if context.rules >= RULES_OF_KEPT_WEBHOOKS {
+            state.check_no_webhooks(&self.agent)?;
+        }
+        self.with_webhooks(state, context)
+    }
+}
+
+impl DeleteAgent {
+    /// Deletes the agent together with its stored webhooks.
+    pub(crate) fn with_webhooks(
+        &self,
+        state: &mut State,
+        context: Context,
+    ) -> Result<Outcome, Rejection> {
         let Context { rules, revision, .. } = context;
         let mut agent = state.require_agent(&self.agent)?.clone();
         if agent.placement.is_none() {

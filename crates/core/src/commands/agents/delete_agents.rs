@@ -8,6 +8,7 @@ use fleet_types::{AgentId, Timestamp, limits::AGENTS_PER_CALL_MAX};
 use crate::{
     commands::{Apply, Context, DeleteAgent, Outcome},
     rejection::Rejection,
+    rules::RULES_OF_KEPT_WEBHOOKS,
     state::State,
 };
 
@@ -45,6 +46,10 @@ impl Apply for DeleteAgents {
                 what: "agents a call",
                 limit: AGENTS_PER_CALL_MAX,
             });
+        }
+        // A refusal must come before the first deletion.
+        if context.rules >= RULES_OF_KEPT_WEBHOOKS {
+            self.agents.iter().try_for_each(|id| state.check_no_webhooks(id))?;
         }
         for agent in &self.agents {
             self.delete(state, agent, context)?;

@@ -28,7 +28,7 @@ impl Apply for PurgeHome {
         let own = || state.purges().keys().filter(|it| it.fleet == *fleet).count() + 1;
         shares::PURGES.check(state, context.rules, fleet, state.purges().len() + 1, own)?;
         if state.agent(&self.agent).is_some() {
-            DeleteAgent { agent: self.agent.clone() }.apply(state, context)?;
+            DeleteAgent { agent: self.agent.clone() }.with_webhooks(state, context)?;
         }
         state.take_home(&self.agent);
         state.purge_from_backups(&self.agent, context.revision);

@@ -124,7 +124,7 @@ impl Apply for ContinuePurge {
             state.live_agents(fleet).take(AGENTS_MAX).map(|it| it.id.clone()).collect();
         if !agents.is_empty() {
             for agent in agents {
-                DeleteAgent { agent }.apply(state, context)?;
+                DeleteAgent { agent }.with_webhooks(state, context)?;
             }
         } else if tenancy.stage == PurgeStage::Nodes && state.fleets().contains_key(fleet) {
             tenancy.nodes.clear();

@@ -1,16 +1,20 @@
-//! Stores webhooks for agents that are away, removes them again, and counts failures.
+//! Stores webhooks for agents that are away, keeps those that fail, and counts failures.
+//!
+//! A webhook leaves the state when its agent has accepted it, when somebody discards it, or with a
+//! purge.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use fleet_types::{
-    AgentId,
+    AgentId, Timestamp,
     limits::{BATCH_COMMANDS_MAX, QUOTE_CHARS_MAX},
 };
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Webhook, WebhookFailures, WebhookFate},
+    model::{Lifecycle, Webhook, WebhookFailures, WebhookFate, WebhookStage},
     rejection::Rejection,
+    rules::RULES_OF_KEPT_WEBHOOKS,
     state::State,
 };
 
@@ -31,15 +35,26 @@ pub struct StoreWebhook {
 
 impl Apply for StoreWebhook {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        state.require_agent(&self.agent)?;
+        let is_deleted: bool = state.require_agent(&self.agent)?.lifecycle == Lifecycle::Deleting;
+        if is_deleted && context.rules >= RULES_OF_KEPT_WEBHOOKS {
+            return Err(Rejection::AgentDeleting(self.agent.clone()));
+        }
         state.check_sender_room(&self.agent, self.sender, self.sealed.len())?;
-        state.check_webhook_room(&self.agent, self.sealed.len())?;
+        state.check_webhook_room(&self.agent, self.sealed.len(), context.rules)?;
         // Each log entry has its own range of numbers, so that a late removal hits no new request.
         let first: u64 = context.revision.0 * BATCH_COMMANDS_MAX as u64;
         let next: u64 = state.webhooks_of(&self.agent).next_back().map_or(0, |it| it.serial + 1);
         let Self { agent, sealed, sender } = self.clone();
-        let serial: u64 = first.max(next);
-        state.put_webhook(Webhook { agent, serial, sealed, stored: context.at, sender });
+        state.put_webhook(Webhook {
+            agent,
+            serial: first.max(next),
+            sealed,
+            stored: context.at,
+            sender,
+            stage: WebhookStage::Queued,
+            why: String::new(),
+            replayed: Timestamp(0),
+        });
         Ok(Outcome::Done(context.revision))
     }
 }
@@ -78,6 +93,56 @@ impl Apply for RemoveWebhook {
     }
 }
 
+/// A change of stored webhooks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WebhookStep {
+    /// The leader lets later requests pass.
+    Defer,
+    /// The leader ends its attempts.
+    Keep,
+    /// Somebody puts the requests back into the queue, at their earlier positions.
+    Replay,
+    /// Somebody gives the requests up.
+    Discard,
+}
+
+/// Defers, keeps, replays or discards requests of an agent. Requests that are gone are skipped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SteerWebhooks {
+    /// The agent.
+    pub agent: AgentId,
+    /// Positions of the requests.
+    pub serials: Vec<u64>,
+    /// The change.
+    pub step: WebhookStep,
+    /// See [`Webhook::why`].
+    pub why: String,
+}
+
+impl Apply for SteerWebhooks {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_KEPT_WEBHOOKS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        state.require_agent(&self.agent)?;
+        for serial in &self.serials {
+            let Some(old) = state.remove_webhook(&self.agent, *serial) else { continue };
+            let (stage, replayed): (WebhookStage, Timestamp) = match self.step {
+                WebhookStep::Defer => (WebhookStage::Deferred, old.replayed),
+                WebhookStep::Keep => (WebhookStage::Kept, old.replayed),
+                WebhookStep::Replay => (WebhookStage::Queued, context.at),
+                WebhookStep::Discard => {
+                    state.count_webhooks(&self.agent, |counts| counts.dropped += 1);
+                    continue;
+                }
+            };
+            state.put_webhook(Webhook { stage, replayed, why: shortened(&self.why), ..old });
+        }
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
 /// Adds the failures that one node has seen. Unknown agents are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CountWebhooks {
@@ -109,8 +174,6 @@ impl Apply for CountWebhooks {
 
 #[cfg(test)]
 mod tests {
-    use fleet_types::Timestamp;
-
     use super::*;
 
     /// Stores requests of `bytes` until the state refuses. Returns their number and the refusal.
@@ -118,7 +181,7 @@ mod tests {
         let agent: AgentId = agent.parse().unwrap();
         let mut serial = 0;
         loop {
-            if let Err(refusal) = state.check_webhook_room(&agent, bytes) {
+            if let Err(refusal) = state.check_webhook_room(&agent, bytes, 13) {
                 return (serial, refusal.to_string());
             }
             let sealed = vec![0; bytes];
@@ -128,6 +191,9 @@ mod tests {
                 sealed,
                 stored: Timestamp(1),
                 sender: None,
+                stage: WebhookStage::Queued,
+                why: String::new(),
+                replayed: Timestamp(0),
             });
             serial += 1;
         }

@@ -6,7 +6,7 @@ use fleet_types::{AgentId, Group, Timestamp};
 
 use super::WINDOW;
 use crate::{
-    model::{Task, TaskState},
+    model::{Task, TaskState, Webhook},
     state::State,
 };
 
@@ -38,7 +38,7 @@ pub fn waiting_work<'a>(
     let mut unclaimed: BTreeMap<&Group, _> = BTreeMap::new();
     let mut oldest = Vec::new();
     for id in agents {
-        let webhook = state.webhooks_of(id).next().map(|webhook| webhook.stored);
+        let webhook = state.queued_webhooks(id).next().map(Webhook::due_since);
         let task = submissions(state, state.open_tasks(id), now).next();
         let mut groups = state.groups_of(&id.fleet).filter(|group| group.contains(&id.agent));
         let of_group = groups.find_map(|group| {

@@ -37,7 +37,7 @@ use fleet_core::{
     self as core,
     model::{
         AttemptEnd, Audience, ConditionKind, Phase, PurgeStage, Standing, TaskReason, TaskState,
-        WebhookFate,
+        WebhookFate, WebhookStage,
     },
 };
 use fleet_types::{AgentClass, Labels, NodeId, PortBlock, SecretName};
@@ -221,3 +221,8 @@ coded!(put_attempt_end, get_attempt_end, AttemptEnd, "end of an attempt",
     50 => AttemptEnd::FilesMissing);
 coded!(put_fate, get_fate, WebhookFate, "fate of a webhook",
     1 => WebhookFate::Delivered, 2 => WebhookFate::Dropped, 3 => WebhookFate::Expired);
+coded!(put_webhook_stage, get_webhook_stage, WebhookStage, "stage of a webhook",
+    0 => WebhookStage::Queued, 1 => WebhookStage::Deferred, 2 => WebhookStage::Kept);
+coded!(put_webhook_step, get_webhook_step, core::commands::WebhookStep, "step of a webhook",
+    1 => core::commands::WebhookStep::Defer, 2 => core::commands::WebhookStep::Keep,
+    3 => core::commands::WebhookStep::Replay, 4 => core::commands::WebhookStep::Discard);

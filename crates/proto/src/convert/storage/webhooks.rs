@@ -2,27 +2,43 @@
 
 use fleet_core::{
     Record,
-    commands::{CountWebhooks, RemoveWebhook, StoreWebhook},
+    commands::{CountWebhooks, RemoveWebhook, SteerWebhooks, StoreWebhook},
     model::{Webhook, WebhookCounts, WebhookFailures},
 };
 use fleet_types::{AgentId, Timestamp};
 
-use super::{Result, get_fate, parse, put_fate};
+use super::{
+    Result, get_fate, get_webhook_stage, get_webhook_step, parse, put_fate, put_webhook_stage,
+    put_webhook_step,
+};
 use crate::storage as wire;
 
 pub(super) fn put_webhook(webhook: &Webhook) -> wire::WebhookRecord {
-    let Webhook { agent, serial, sealed, stored, sender } = webhook.clone();
-    wire::WebhookRecord { agent: agent.to_string(), serial, sealed, stored_ms: stored.0, sender }
+    let Webhook { agent, serial, sealed, stored, sender, stage, why, replayed } = webhook.clone();
+    wire::WebhookRecord {
+        agent: agent.to_string(),
+        serial,
+        sealed,
+        stored_ms: stored.0,
+        sender,
+        stage: put_webhook_stage(stage),
+        why,
+        replayed_ms: replayed.0,
+    }
 }
 
 pub(super) fn get_webhook(record: wire::WebhookRecord) -> Result<Webhook> {
-    let wire::WebhookRecord { agent, serial, sealed, stored_ms, sender } = record;
+    let wire::WebhookRecord { agent, serial, sealed, stored_ms, sender, stage, why, replayed_ms } =
+        record;
     Ok(Webhook {
         agent: parse("agent", &agent)?,
         serial,
         sealed,
         stored: Timestamp(stored_ms),
         sender,
+        stage: get_webhook_stage(stage)?,
+        why,
+        replayed: Timestamp(replayed_ms),
     })
 }
 
@@ -77,6 +93,21 @@ pub(super) fn put_remove(remove: &RemoveWebhook) -> wire::RemoveWebhook {
 pub(super) fn get_remove(remove: wire::RemoveWebhook) -> Result<RemoveWebhook> {
     let wire::RemoveWebhook { agent, serial, fate, why } = remove;
     Ok(RemoveWebhook { agent: parse("agent", &agent)?, serial, fate: get_fate(fate)?, why })
+}
+
+pub(super) fn put_steer(steer: &SteerWebhooks) -> wire::SteerWebhooks {
+    let SteerWebhooks { agent, serials, step, why } = steer.clone();
+    wire::SteerWebhooks { agent: agent.to_string(), serials, step: put_webhook_step(step), why }
+}
+
+pub(super) fn get_steer(steer: wire::SteerWebhooks) -> Result<SteerWebhooks> {
+    let wire::SteerWebhooks { agent, serials, step, why } = steer;
+    Ok(SteerWebhooks {
+        agent: parse("agent", &agent)?,
+        serials,
+        step: get_webhook_step(step)?,
+        why,
+    })
 }
 
 /// Encodes the failures of webhooks, for the log or for the leader.

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use super::{GUEST_DAYS, GUESTS, today};
 use crate::health::{add_notifier, titles};
+use crate::kept_webhooks::discard_all;
 
 /// Tokens of one call, and the daily budget of a fleet.
 const CALL_TOKENS: u64 = 60;
@@ -86,6 +87,7 @@ async fn dismiss(bed: &Testbed, guest: u32) {
         fleets.purge_fleet(request).await.unwrap();
         return;
     }
+    discard_all(bed, &format!("d{guest}/a")).await;
     let request = v1::DeleteAgentRequest { name: name.clone(), ..Default::default() };
     bed.agents().delete_agent(request).await.unwrap();
     if guest % 3 == 1 {
@@ -177,7 +179,8 @@ impl Life {
         dismiss(bed, guest - 1).await;
         self.try_notifier(bed, guest).await;
         bed.wait_ready(&agent).await;
-        // No agent listens, so each webhook stays until it expires.
+        // No agent listens, so each webhook stays until somebody discards it.
+        discard_all(bed, "f/a").await;
         let path = format!("/a/{}/in", if guest.is_multiple_of(2) { "f/a" } else { &agent });
         assert_eq!(bed.node(1).public.send(Request::post(path), "news".into()).await.status, 202);
     }
