@@ -190,7 +190,7 @@ def start_thread(work: Callable[[], None]) -> None:
     def run() -> None:
         try:
             work()
-        except BaseException:
+        except BaseException:  # noqa: BLE001 (the test would wait for a failed thread for good)
             traceback.print_exc()
             os._exit(1)
 
