@@ -98,8 +98,8 @@ const DEFINITION: &[Group] = &[
     ),
     ("Bounds of the network, for admins", "max-network max-hosts"),
     ("Page", "contact"),
-    ("Failover", "class home home-copy-age chat-repeats trials-ignore-chats"),
-    ("Rollout", "dry-run at-once trial no-wait timeout"),
+    ("Failover", "class home home-copy-age chat-repeats"),
+    ("Rollout", "dry-run at-once trial trials-ignore-chats no-wait timeout"),
 ];
 
 /// Returns the groups of the options of the command at `path`. Options without a group come first.

@@ -161,7 +161,7 @@ pub async fn run(client: &Client, agent: &str, from: &Path, wait: Wait) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
+    use futures::{FutureExt, StreamExt};
 
     use super::*;
 
@@ -193,7 +193,7 @@ mod tests {
         channel.send(Err(io::Error::other("unreadable"))).await.unwrap();
         drop(channel);
         let (failed, failure) = oneshot::channel();
-        let upload = Upload { name: "f/a".into(), parts, failed };
+        let upload = Upload { name: "f/a".into(), start: false, parts, failed };
         let mut requests = Box::pin(stream::unfold(upload, Upload::next));
         let names = [requests.next().await, requests.next().await].map(|it| it.unwrap().name);
         assert_eq!(names, ["f/a", ""], "only the first message names the agent");
