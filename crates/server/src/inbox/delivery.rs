@@ -97,7 +97,7 @@ impl Courier {
             });
             match next {
                 Some(webhook) => {
-                    Box::pin(self.take_turn(&webhook, &mut turns, &mut back_since)).await
+                    Box::pin(self.take_turn(&webhook, &mut turns, &mut back_since)).await;
                 }
                 None if is_empty => return id,
                 None => sleep(AWAY_PAUSE).await,
@@ -143,7 +143,7 @@ impl Courier {
         match self.api.proposer.submit(Operation::SteerWebhooks(steer)).await {
             Ok(_) => tracing::warn!(%agent, id = serial, ?step, "a stored webhook fails: {why}"),
             Err(error) => {
-                tracing::debug!(%agent, id = serial, "cannot set a webhook aside: {error}")
+                tracing::debug!(%agent, id = serial, "cannot set a webhook aside: {error}");
             }
         }
     }

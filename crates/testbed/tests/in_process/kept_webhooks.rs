@@ -102,7 +102,9 @@ fn failing_requests_hold_up_later_ones_for_six_minutes_in_all_and_are_still_repe
             assert_eq!(post(bed, 1, &format!("/in/x{query}"), body).await, 202);
         }
         let (port, _) = listen(bed).await;
-        await_states(bed, 400, &[State::Deferred; 3]).await;
+        sleep(Duration::from_secs(355)).await;
+        await_states(bed, 1, &[State::Queued; 5]).await;
+        await_states(bed, 45, &[State::Deferred; 3]).await;
         assert_eq!(arrivals(&port), sent.map(|it| it.1));
         assert_eq!(post(bed, 1, "/in/x", "straight").await, 200);
         assert_eq!(post(bed, 1, "/in/x", &"x".repeat(70_000)).await, 200);
@@ -122,14 +124,16 @@ fn a_request_is_repeated_for_a_day_of_500_and_then_kept_until_its_replay() {
         let (port, status) = listen(bed).await;
         status.store(500, Ordering::Relaxed);
         assert_eq!(post(bed, 1, "/in/secret", "order").await, 202);
-        await_states(bed, 400, &[State::Deferred]).await;
+        sleep(Duration::from_secs(360)).await;
+        await_states(bed, 40, &[State::Deferred]).await;
         let attempts = bodies(&port).len();
         skip_calendar(23 * HOUR);
         within(70, "an attempt in the last hour", async || bodies(&port).get(attempts).cloned())
             .await;
         await_states(bed, 1, &[State::Deferred]).await;
         skip_calendar(HOUR);
-        await_states(bed, 1_810, &[State::Kept]).await;
+        sleep(HOUR / 2).await;
+        await_states(bed, 10, &[State::Kept]).await;
         assert_eq!(bodies(&port).len(), attempts + 1);
 
         skip_calendar(30 * 24 * HOUR);
