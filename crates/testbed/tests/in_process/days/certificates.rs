@@ -1,6 +1,6 @@
 //! Follows the certificates of a worker.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use fleet_client::Identity;
 use fleet_runtime::clock;
