@@ -20,7 +20,7 @@ class Outcome(NamedTuple):
     """The result of a group, or of a share of the search, which has no budget."""
 
     name: str
-    count: int
+    test_count: int
     failures: list[str]
     minutes: float
     budget: int | None
@@ -81,7 +81,7 @@ def print_outcomes(outcomes: list[Outcome]) -> None:
             print(f"failed: {test}")
     print(f"\n{'GROUP':<10}{'TESTS':>7}{'FAILED':>8}{'MINUTES':>9}{'BUDGET':>8}")
     for outcome in outcomes:
-        counts: str = f"{outcome.name:<10}{outcome.count:>7}{len(outcome.failures):>8}"
+        counts: str = f"{outcome.name:<10}{outcome.test_count:>7}{len(outcome.failures):>8}"
         print(f"{counts}{outcome.minutes:>9.1f}{outcome.budget or '-':>8}  {outcome.verdict()}")
 
 
