@@ -9,7 +9,6 @@
 use fleet_proto::{
     error::{invalid_field, status},
     later_fields::{self, API_VERSION, OLDEST_API_VERSION},
-    v1::{self, ChatRepeats},
 };
 use fleet_text::words::some_of;
 use prost::Name;
@@ -56,28 +55,6 @@ impl StatedVersion {
         } else {
             Vec::new()
         }
-    }
-
-    /// Like [`Self::keep`], for a fleet whose update has the paths `mask`.
-    pub(crate) fn keep_in_fleet(
-        self,
-        old: &v1::Fleet,
-        new: &mut v1::Fleet,
-        mask: &[String],
-    ) -> Vec<String> {
-        let named: Vec<String> = mask.iter().map(|path| format!("fleet.{path}")).collect();
-        let mut kept = self.keep("fleet", old, new, &named);
-        // An upgrade may have set this value in place of a setting of the cluster. The client then
-        // knows the field, but not that its fleet depends on the field.
-        let path = String::from("fleet.chat_repeats");
-        if self == Self::LastRelease
-            && (old.chat_repeats(), new.chat_repeats) == (ChatRepeats::Never, 0)
-            && !named.contains(&path)
-        {
-            new.chat_repeats = old.chat_repeats;
-            kept.insert(0, path);
-        }
-        kept
     }
 }
 

@@ -140,7 +140,8 @@ impl Api {
             // Only their own path removes bounds, so that a deployer need not send them.
             merged.bounds = merged.bounds.or_else(|| old.bounds.clone());
         }
-        let kept = version.keep_in_fleet(&old, &mut merged, &paths);
+        let named: Vec<String> = paths.iter().map(|path| format!("fleet.{path}")).collect();
+        let kept = version.keep("fleet", &old, &mut merged, &named);
         Ok((v1::Fleet { name: new.name, etag: new.etag, ..merged }, kept))
     }
 

@@ -102,8 +102,7 @@ fn each_row_of_the_rule_holds_for_a_fleet() {
         fleet.models.m.refusals_skip_fallbacks,fleet.models.m.timeout_seconds,fleet.secrets,\
         fleet.trials_ignore_chats";
     const KEPT_IN_ROUTE: &str = "fleet.models.m.refusals_skip_fallbacks";
-    const KEPT: &str =
-        "fleet.chat_repeats,fleet.models.m.refusals_skip_fallbacks,fleet.trials_ignore_chats";
+    const KEPT: &str = "fleet.models.m.refusals_skip_fallbacks,fleet.trials_ignore_chats";
     // The mask, the version, the kept fields or the refusal, and the values afterwards.
     let rows = [
         ("labels", 0, "", "nested item never later later-nested"),
@@ -112,8 +111,8 @@ fn each_row_of_the_rule_holds_for_a_fleet() {
         ("models", 13, KEPT_IN_ROUTE, "key item never later later-nested"),
         ("trials_ignore_chats chat_repeats", 13, "", "nested key item later-nested"),
         ("*", 0, "", ""),
-        ("*", 13, KEPT, "never later later-nested"),
-        ("", 13, KEPT, "never later later-nested"),
+        ("*", 13, KEPT, "later later-nested"),
+        ("", 13, KEPT, "later later-nested"),
         ("", 14, "", ""),
         ("", u32::MAX, "", ""),
         ("", 0, AMBIGUOUS, ALL),
