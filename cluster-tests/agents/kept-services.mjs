@@ -49,7 +49,7 @@ const SERVICES = {
     if (method === "tools/call") texts.push(`shop: ${JSON.stringify(params.arguments)}`);
     const results = {
       initialize: { protocolVersion: "2025-06-18", capabilities: { tools: {} }, serverInfo: { name: "shop", version: "1" } },
-      "tools/list": { tools: [{ name: "book", description: "Book a table.", inputSchema: { type: "object", properties: {} } }] },
+      "tools/list": { tools: [{ name: "book", description: "book", inputSchema: { type: "object", properties: { seats: { type: "integer" } } } }] },
       "tools/call": { content: [{ type: "text", text: "BOOKED1" }] },
     };
     return { jsonrpc: "2.0", id, result: results[method] ?? {} };
