@@ -77,6 +77,7 @@ fn the_units_of_systemd_call_present_commands() {
     for unit in fs::read_dir(folder).unwrap() {
         let text = fs::read_to_string(unit.unwrap().path()).unwrap();
         for (_, words) in text.lines().filter_map(|line| line.split_once("bin/fleet-cluster ")) {
+            let words: String = words.replace("${URL}", "https://example.com");
             let all = ["fleet-cluster"].into_iter().chain(words.split(' '));
             Args::command().try_get_matches_from(all).unwrap_or_else(|it| panic!("{words}: {it}"));
             calls += 1;
