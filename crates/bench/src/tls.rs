@@ -20,9 +20,10 @@ impl Tls {
     pub(crate) fn new() -> Result<Self> {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        let issuer = Issuer::new(ca.clone(), KeyPair::generate()?);
+        let issuer =
+            Issuer::new(ca.clone(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?);
         let ca = ca.self_signed(issuer.key())?.pem();
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new(["127.0.0.1".to_owned()])?;
         let certificate = certificate.signed_by(&key, &issuer)?.pem();
         let (dir, key) = (tempfile::tempdir()?, key.serialize_pem());

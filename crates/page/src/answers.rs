@@ -97,7 +97,7 @@ pub(crate) fn failure(status: &Status, sees_nodes: bool) -> Answer {
     let mut answer = refusal(http_status(status), &describe(status, sees_nodes));
     let details = [("fleet-reason", reason(status)), ("fleet-field", metadata(status, "field"))];
     for (name, text) in details {
-        if let Some(value) = text.and_then(|it| HeaderValue::try_from(it).ok()) {
+        if let Some(value) = text.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok()) {
             answer.headers_mut().insert(name, value);
         }
     }

@@ -52,7 +52,9 @@ pub(crate) fn redirect(location: &str, value: &str) -> Answer {
         format!("{COOKIE}={value}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Lax");
     let mut answer = refusal(StatusCode::SEE_OTHER, "");
     for (name, text) in [(header::LOCATION, location), (header::SET_COOKIE, &cookie)] {
-        answer.headers_mut().extend(HeaderValue::try_from(text).ok().map(|it| (name, it)));
+        answer
+            .headers_mut()
+            .extend(HeaderValue::from_bytes(text.as_bytes()).ok().map(|it| (name, it)));
     }
     answer
 }

@@ -28,6 +28,7 @@ const REMOVED: &[&str] = &[
     "fleet.internal.lease.v1.RenewRequest.uncopied_agents",
     "fleet.internal.lease.v1.RenewResponse.hold_answers",
     "fleet.internal.lease.v1.RenewResponse.is_doubted",
+    "fleet.internal.raft.v1.RequestVoteRequest.leadership_transfer",
     "fleet.v1.ClusterService.SeparateFleets",
     "fleet.v1.ClusterService.SetCompatibility",
     "fleet.v1.ClusterStatus.compatibility",

@@ -14,7 +14,7 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Identifier, Key, NewOrder, Order, OrderStatus,
     RetryPolicy,
 };
-use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rcgen::{CertificateParams, CustomExtension};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -35,7 +35,7 @@ const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(80))
 fn answer_to(name: &str, digest: &[u8]) -> Result<String> {
     let mut params = CertificateParams::new([name.to_owned()])?;
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
-    let key = KeyPair::generate()?;
+    let key = fleet_control::auth::pki::new_key()?;
     Ok(params.self_signed(&key)?.pem() + &key.serialize_pem())
 }
 

@@ -23,6 +23,15 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 /// in the past, so that a machine whose clock is wrong at boot still reaches its cluster.
 pub const VALID: (i32, i32) = (2020, 2040);
 
+/// Returns a new key on the curve P-256. The default of rcgen is P-384, whose signatures make each
+/// handshake several times slower.
+///
+/// # Errors
+/// If the system has no random numbers.
+pub fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// A certificate could not be made or read.
 #[derive(Debug, thiserror::Error)]
 #[error("certificate: {0}")]
@@ -73,7 +82,7 @@ impl Authority {
     /// # Errors
     /// When no key can be created.
     pub fn create(cluster: &ClusterId) -> Result<Self, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = params(&format!("fleet-cluster {cluster} CA"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -203,7 +212,7 @@ impl Authority {
     }
 
     fn identity(&self, params: CertificateParams) -> Result<Identity, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate_pem = self.sign(params, &key)?;
         Ok(Identity {
             cluster: self.cluster.clone(),
@@ -220,7 +229,7 @@ impl Authority {
 /// # Errors
 /// When no key can be created.
 pub fn request() -> Result<(String, String), PkiError> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let request = params("joining node").serialize_request(&key)?;
     Ok((key.serialize_pem(), request.pem()?))
 }
@@ -284,6 +293,11 @@ mod tests {
 
     fn der(pem: &str) -> Vec<u8> {
         x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents
+    }
+
+    #[test]
+    fn keys_are_on_the_curve_that_is_fast_to_verify() {
+        assert_eq!(new_key().unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 
     #[test]

@@ -66,7 +66,10 @@ mod tests {
     #[test]
     fn deadlines_are_read_in_every_unit() {
         let read = |text: &str| {
-            let headers = HeaderMap::from_iter([(HEADER.parse().unwrap(), text.parse().unwrap())]);
+            let headers = HeaderMap::from_iter([(
+                HEADER.parse().unwrap(),
+                text.as_bytes().try_into().unwrap(),
+            )]);
             of(&headers)
         };
         for (text, expected) in [

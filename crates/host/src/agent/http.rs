@@ -25,7 +25,8 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// Converts the headers of a definition. An error names no value, because values hold tokens.
 pub(super) fn header_map(headers: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
     let parse = |(name, value): (&String, &String)| -> Result<(HeaderName, HeaderValue), String> {
-        name.parse().ok().zip(value.parse().ok()).ok_or_else(|| format!("bad header {name:?}"))
+        let value: Option<HeaderValue> = HeaderValue::from_bytes(value.as_bytes()).ok();
+        name.parse().ok().zip(value).ok_or_else(|| format!("bad header {name:?}"))
     };
     headers.iter().map(parse).collect()
 }

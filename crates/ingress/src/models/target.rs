@@ -181,7 +181,7 @@ impl<'a> Target<'a> {
         let route: &ModelRoute = self.route;
         let mut headers: HeaderMap = formats::request_headers(head);
         let mut set = |name: &str, value: &str| {
-            let mut value: HeaderValue = value.parse().ok()?;
+            let mut value: HeaderValue = HeaderValue::from_bytes(value.as_bytes()).ok()?;
             value.set_sensitive(true);
             headers.insert(name.parse::<HeaderName>().ok()?, value);
             Some(())

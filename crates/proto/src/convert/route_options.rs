@@ -196,8 +196,8 @@ fn check_pairs(route: &v1::ModelRoute) -> Result<(), Mistake> {
     for (key, pairs) in [("headers", &route.headers), ("query", &route.query)] {
         for (name, value) in pairs {
             require(is_word(name), key, "has an invalid name: write a name like api-version")?;
-            let fits: bool =
-                value.len() <= ROUTE_TEXT_BYTES_MAX && value.parse::<HeaderValue>().is_ok();
+            let fits: bool = value.len() <= ROUTE_TEXT_BYTES_MAX
+                && HeaderValue::from_bytes(value.as_bytes()).is_ok();
             let why: String = format!(
                 "{name} needs a value of one line and at most {ROUTE_TEXT_BYTES_MAX} bytes"
             );

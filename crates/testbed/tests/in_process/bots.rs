@@ -403,11 +403,6 @@ fn the_status_hints_at_guests_who_share_a_shell_until_the_agent_has_a_bot() {
         let hint = within(30, "the hint", find).await;
         assert_eq!(hint.severity(), v1::problem::Severity::Hint);
         assert!(hint.message.contains("write to f/a, and they share a shell"), "{}", hint.message);
-        // The command line of 0.4.0 would exit with 6.
-        let mut older = v1::cluster_service_client::ClusterServiceClient::new(bed.admin());
-        let answer = older.get_cluster_status(v1::GetClusterStatusRequest::default()).await;
-        let problems = answer.unwrap().into_inner().status.unwrap().problems;
-        assert!(problems.iter().all(|it| it.reason != hint.reason));
         start(bed).await;
         within(60, "the end of the hint", async || find().await.is_none().then_some(())).await;
     });

@@ -212,15 +212,15 @@ fn a_plan_shows_budgets_and_bounds_and_names_their_gaps() {
     run(async |bed| {
         let provider = Server::start(answer).await;
         let terms = "    bounds: {agents: 2}
-    prices: {main/*: {input: 4, output: 20}}
-    cost_per_month:";
-        let empty = manifest(&provider, "m", ", tokens_per_day: 7") + terms;
-        let planned = plan(bed, &empty).await.unwrap();
-        assert_has(&planned.notes.concat(), "line 8: cost_per_month is empty");
-        assert_has(&planned.notes.concat(), "list the models in `allowed_models`");
+    prices: {main/*: {input: 4, output: 20}}";
+        let unlimited = manifest(&provider, "m", ", tokens_per_day: 7") + terms;
+        let planned = plan(bed, &unlimited).await.unwrap();
         assert_has(&planned.steps[0].detail, "no budget");
-        let refusal = plan(bed, &(manifest(&provider, "m", BOT) + terms)).await.unwrap_err();
-        assert_has(refusal.message(), "cost_per_month is empty");
+        let empty = unlimited + "\n    cost_per_month:";
+        let refusal = plan(bed, &empty).await.unwrap_err();
+        assert_has(refusal.message(), "line 8: cost_per_month is empty");
+        let planned = plan(bed, &(empty.clone() + " 50")).await.unwrap();
+        assert_has(&planned.notes.concat(), "list the models in `allowed_models`");
 
         let mended = empty.replace("secret: key", "allowed_models: [m]") + " 50";
         let planned = plan(bed, &mended).await.unwrap();

@@ -185,14 +185,14 @@ async fn send_agent(
 
 #[test]
 fn each_row_of_the_rule_holds_for_an_agent() {
-    const OF_AGENTS: &str = "UPDATE_AMBIGUOUS agents.a.spec.requests.memory_bytes";
+    const OF_AGENTS: &str = "UPDATE_AMBIGUOUS agents.a.spec.requests";
     // True for `UpdateFleetAndAgents`, the mask, the version, the refusal, and true if the value stays.
     let rows = [
         (false, "spec.command", 0, "", true),
         (false, "spec.requests", 0, "", false),
         (false, "*", 0, "", false),
         (false, "", 13, "", false),
-        (false, "", 0, "UPDATE_AMBIGUOUS agent.spec.requests.memory_bytes", true),
+        (false, "", 0, "UPDATE_AMBIGUOUS agent.spec.requests", true),
         (false, "", 12, "API_VERSION_TOO_OLD", true),
         (true, "name", 0, OF_AGENTS, true),
         (true, "*", 0, "", false),

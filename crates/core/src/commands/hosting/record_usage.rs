@@ -74,7 +74,11 @@ mod tests {
     #[test]
     fn commands_of_earlier_releases_store_no_month() {
         let mut state = State::default();
-        (0..40).for_each(|day| commit(&mut state, vec![report("f/a", day, 1, 1)], false));
+        let total = TokenCounts { output: 1, ..TokenCounts::default() };
+        for day in 0..40 {
+            let usage = Usage { runs: vec![(1, total.into())], ..report("f/a", day, 1, 1) };
+            commit(&mut state, vec![usage], false);
+        }
         assert_eq!((state.usage().len(), state.monthly_usage().len()), (35, 0));
         record(&mut state, 40, 1, 1);
         assert_eq!(state.monthly_usage().values().next().unwrap().tally().rest().output, 1);

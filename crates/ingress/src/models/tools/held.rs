@@ -194,7 +194,7 @@ impl Entry {
             return Ok(MakeCallResponse::default());
         }
         let pairs = headers.iter().filter_map(|(name, value)| {
-            Some((name.parse::<HeaderName>().ok()?, value.parse().ok()?))
+            Some((name.parse::<HeaderName>().ok()?, value.as_bytes().try_into().ok()?))
         });
         let mut headers: HeaderMap = pairs.collect();
         mirror(&listed["inputSchema"], &arguments, &mut headers);

@@ -60,7 +60,7 @@ fn azure_works_through_a_proxy_and_with_a_private_ca() {
         let provider = Provider::start().await;
         let main = ModelRoute {
             query: [("api-version".into(), "2 b".into())].into(),
-            headers: [("X-Title".into(), "shop".into())].into(),
+            headers: [("X-Title".into(), "café".into())].into(),
             secret_headers: [("x-auth".into(), "gateway".into())].into(),
             proxy: provider.start_proxy().await,
             proxy_secret: "login".into(),
@@ -88,7 +88,7 @@ fn azure_works_through_a_proxy_and_with_a_private_ca() {
             assert_eq!(seen.uri().to_string(), uri);
             assert_eq!(seen.body(), &json!({"model": name}).to_string());
             let values = ["api-key", "x-title", "x-auth"].map(|it| &seen.headers()[it]);
-            assert_eq!(values, [KEY, "shop", "Bearer R2F0ZXdheVRva2Vu"]);
+            assert_eq!(values, [KEY, "café", "Bearer R2F0ZXdheVRva2Vu"]);
         }
         // The open connection of the other route must not serve this route.
         let refused = agent.get("/models/wary/models").await;

@@ -63,7 +63,7 @@ pub async fn send(method: Method, url: &str, headers: &[(&str, String)]) -> Resu
         request = request.header(header::USER_AGENT, "fleet-cluster");
     }
     for (name, value) in headers {
-        request = request.header(*name, value);
+        request = request.header(*name, value.as_bytes());
     }
     let request = request.body(String::new())?;
     let exchange = async {
