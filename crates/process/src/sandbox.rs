@@ -103,7 +103,10 @@ pub(crate) fn separate(confinement: &Confinement, memory_bytes: u64) -> io::Resu
 /// Moves this process into the namespaces that [`separate`] made for the process with the pidfd
 /// `agent`. Fails if the agent has ended.
 pub(crate) fn join(agent: BorrowedFd<'_>) -> io::Result<()> {
-    Ok(setns(agent, OWN_NAMESPACES)?)
+    setns(agent, OWN_NAMESPACES).map_err(|error| match error {
+        nix::errno::Errno::ESRCH => io::Error::other("the agent has ended"),
+        other => other.into(),
+    })
 }
 
 /// Removes all capabilities from the programs that this process executes later. The process itself
