@@ -230,7 +230,9 @@ fn data_with_lines_of_descent_and_a_purge_is_opened_whole() {
     (1..=3).for_each(|number| cluster.start(number));
     cluster.wait_active(3);
     assert_same_export(&cluster, &stored);
-    assert_upgrade_ends(&mut cluster, &stored);
+    // No voter can replay this log, because it is older than the release that fixed rules 9.
+    assert_migrated(&cluster, &stored, ALL_SETTINGS);
+    assert_export_keeps_keys(&cluster, &stored, ALL_SETTINGS);
     assert_eq!(note(&cluster, "kept/moved"), "memory of moved");
 
     let homes = cluster.json(&["agent", "home", "list", "kept/deleted"]);

@@ -93,6 +93,7 @@ fn context_of_owner(stored: &TempDir) -> String {
     });
     let path: String = path_of(stored, "owner.json");
     fs::write(&path, owner.to_string()).unwrap();
+    fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     path
 }
 

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, thread};
 use cluster_tests::{Cluster, Said, until};
 use serde_json::{Value, json};
 
-use super::NODES;
+use super::{NODES, shell};
 use crate::{
     models::{Provider, URL, assert_answer, call},
     stored_data::migration::{assert_keys, await_migration, migrations},
@@ -21,13 +21,14 @@ pub fn routes() -> [String; 2] {
     ]
 }
 
-/// Returns a fleet with an agent that runs its messages, and an agent that fails most messages.
+/// Returns a fleet with an agent that runs its messages, and an agent that fails them on demand.
 ///
 /// Both are pinned, because the cluster would otherwise move the failing agent.
 fn manifest() -> Value {
     let agent =
         |command: Value| json!({"runtime": "command", "class": "pinned", "command": command});
-    let agents = json!({"shell": agent(json!(["/bin/sh"])), "picky": agent(json!(["grep", "ok"]))});
+    let picky = json!(["/bin/sh", "-c", "cat && test ! -e ~/broken"]);
+    let agents = json!({"shell": agent(json!(["/bin/sh"])), "picky": agent(picky)});
     json!({"fleets": {"chats": {"agents": agents}}})
 }
 
@@ -43,11 +44,14 @@ fn call_picky(cluster: &Cluster) -> impl Iterator<Item = Said> {
 
 /// Returns whether an apply succeeds while the chats of an agent fail.
 fn ignores_failed_chats(cluster: &Cluster) -> bool {
+    shell(cluster, "chats/picky", "touch ~/broken");
+    // Failures count at once only for a text that has had a reply.
     until(30, "an agent whose chats fail", || {
-        cluster.cli(&["agent", "send", "chats/picky", "bad"]);
+        cluster.cli(&["agent", "send", "chats/picky", "ok"]);
         cluster.agent("chats/picky").to_string().contains("MESSAGES_FAILING").then_some(())
     });
     let applied: Said = apply(cluster, &manifest());
+    shell(cluster, "chats/picky", "rm ~/broken");
     cluster.ok(&["agent", "send", "chats/picky", "ok"]);
     assert!(applied.code == 0 || applied.err.contains("chats/picky"), "{applied:?}");
     applied.code == 0
