@@ -193,6 +193,13 @@ fn await_writes(log: &str, server: &str, since: u128, count: usize) -> u128 {
     })
 }
 
+fn await_listed_copy(cluster: &Cluster, agent: &str) {
+    until(120, "a listed copy", || {
+        let copies = cluster.agent(agent)["homeCopies"].take();
+        copies.as_array()?.iter().any(|it| it["isListed"] == true).then_some(())
+    });
+}
+
 /// Cuts the power of the node with both servers `cuts` times, while a client writes to them.
 ///
 /// `FLEET_WITHOUT_WAIT=1` lets the answers pass at once, which shows that the test can fail.
@@ -216,10 +223,7 @@ fn cut_the_power_of_databases(cuts: usize) {
             bring(&cluster, "f/writer", victim % 3 + 1);
         }
         for server in ["f/db", "f/cache"] {
-            until(120, "a listed copy", || {
-                let copies = cluster.agent(server)["homeCopies"].take();
-                copies.as_array()?.iter().any(|it| it["isListed"] == true).then_some(())
-            });
+            await_listed_copy(&cluster, server);
         }
         let servers: [&str; 2] = ["postgres", "redis"];
         let since: u128 = now_ns();
@@ -253,4 +257,40 @@ fn databases_lose_no_acknowledged_write_with_their_node() {
 #[test]
 fn slow_databases_lose_no_acknowledged_write_in_twenty_power_cuts() {
     cut_the_power_of_databases(std::env::var("FLEET_CUTS").map_or(20, |it| it.parse().unwrap()));
+}
+
+#[test]
+fn slow_mariadb_loses_no_acknowledged_write_in_power_cuts() {
+    const CUTS: usize = 3;
+    assert!(
+        Command::new(checkout("cluster-tests/tools/install-mariadb")).status().unwrap().success()
+    );
+    let hosts: Cluster = Cluster::hosts(3).timers(SHORT_TRIAL).on_disks_of(1_024);
+    let mut cluster: Cluster = hosts.form(3, "default");
+    cluster.ok(&["placement", "set", "--rebalance", "false"]);
+    let log: String = cluster.shared().join("acknowledged").display().to_string();
+    apply(&cluster, &read_checkout("cluster-tests/agents/mariadb.yaml").replace("LOG", &log));
+    for cut in 1..=CUTS {
+        let victim: u32 = cluster.wait_ready_anywhere("f/db", 120);
+        if host_of(&cluster.agent("f/writer")) == victim {
+            bring(&cluster, "f/writer", victim % 3 + 1);
+        }
+        await_listed_copy(&cluster, "f/db");
+        await_writes(&log, "mariadb", now_ns(), 20 + cut);
+        let rings = shell(&cluster, "f/db", r"grep -qsF '/[aio]' /proc/[0-9]*/maps");
+        assert_eq!(rings.code, 0, "InnoDB does not write asynchronously: {rings:?}");
+        cluster.cut_power(&[victim]);
+        await_writes(&log, "mariadb", now_ns(), 1);
+        cluster.mend(victim);
+        cluster.start(victim);
+        cluster.wait_active(3);
+    }
+    let acknowledged: String = fs::read_to_string(&log).unwrap();
+    let query = "check table numbers extended; select * from numbers";
+    let client = format!("mariadb --no-defaults -h 127.0.0.1 -P 7410 test -e '{query}'");
+    let stored: String = shell(&cluster, "f/writer", &client).out;
+    assert!(stored.contains("status\tOK"), "{stored}");
+    let numbers = acknowledged.lines().filter_map(|line| line.split(' ').nth(1));
+    let lost: Vec<&str> = numbers.filter(|number| !stored.contains(number)).collect();
+    assert_eq!(lost, [""; 0]);
 }
