@@ -2,8 +2,8 @@
 //!
 //! Problem: the kernel reports a write to the directory of the name by which the file was opened.
 //! That name may be skipped or gone. It reports no write through a mapping or by `io_submit`, and
-//! before Linux 6.5 none by `splice`. All these writes change the file's times, but a large HOME has
-//! too many files to compare before each acknowledgement.
+//! before Linux 6.5 none by `splice`. All these writes change the file's times, but a large HOME
+//! has too many files to compare before each acknowledgement.
 //!
 //! Choice: a file counts as *unwatched*, and has its times compared, unless the node can prove that
 //! nobody writes to it. The proof has three steps:

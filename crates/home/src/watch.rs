@@ -11,9 +11,9 @@
 //! freezes only between two calls. So [`Watch::take`] has all events of a frozen agent, or asks for
 //! a walk.
 //!
-//! Gaps: some writes cause no event in a watched directory, see `unwatched.rs`. The watches of single
-//! files have a second queue, so that a program that reads many files costs no walk. Each round
-//! also compares a share of all files, and the first round after a stop compares all.
+//! Gaps: some writes cause no event in a watched directory, see `unwatched.rs`. The watches of
+//! single files have a second queue, so that a program that reads many files costs no walk. Each
+//! round also compares a share of all files, and the first round after a stop compares all.
 
 use std::{
     collections::{HashMap, HashSet},

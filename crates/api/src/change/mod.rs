@@ -1,7 +1,8 @@
 //! `fleet.v1.ChangeService`: new definitions for fleets and agents that run.
 //!
 //! This file reads the requests. `update.rs` carries out edits, `steer.rs` stops, resumes and
-//! undoes changes, and `view.rs` shows them. `omissions.rs` guards the values that an edit leaves out.
+//! undoes changes, and `view.rs` shows them. `omissions.rs` guards the values that an edit leaves
+//! out.
 
 mod omissions;
 mod sets;

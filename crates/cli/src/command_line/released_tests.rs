@@ -1,7 +1,7 @@
 //! Every command and option of the last release still parses, by each of its names.
 //!
-//! `released.txt` has one spelling in each line. `RELEASE=1` records the present ones. A name leaves
-//! the file only together with an upgrade step in the changelog.
+//! `released.txt` has one spelling in each line. `RELEASE=1` records the present ones. A name
+//! leaves the file only together with an upgrade step in the changelog.
 
 use std::{collections::BTreeSet, env, fs};
 

@@ -108,7 +108,8 @@ impl State {
             limits::FLEET_WEBHOOKS_BYTES_MAX,
             "MiB of stored webhooks for a fleet",
         )?;
-        // Kept webhooks can hold the cluster's room for good, so a fleet's share is beyond their reach.
+        // Kept webhooks can hold the cluster's room for good, so a fleet's share is beyond their
+        // reach.
         let share: usize = limits::WEBHOOKS_BYTES_MAX / self.fleets().len().max(1);
         if rules >= RULES_OF_KEPT_WEBHOOKS && fleets.get(&id.fleet).unwrap_or(&0) + bytes <= share {
             return Ok(());

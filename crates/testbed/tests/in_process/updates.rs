@@ -186,7 +186,8 @@ async fn send_agent(
 #[test]
 fn each_row_of_the_rule_holds_for_an_agent() {
     const OF_AGENTS: &str = "UPDATE_AMBIGUOUS agents.a.spec.requests";
-    // True for `UpdateFleetAndAgents`, the mask, the version, the refusal, and true if the value stays.
+    // True for `UpdateFleetAndAgents`, the mask, the version, the refusal, and true if the value
+    // stays.
     let rows = [
         (false, "spec.command", 0, "", true),
         (false, "spec.requests", 0, "", false),
