@@ -277,8 +277,8 @@ fn slow_mariadb_loses_no_acknowledged_write_in_power_cuts() {
         }
         await_listed_copy(&cluster, "f/db");
         await_writes(&log, "mariadb", now_ns(), 20 + cut);
-        let rings = shell(&cluster, "f/db", r"grep -qsF '/[aio]' /proc/[0-9]*/maps");
-        assert_eq!(rings.code, 0, "InnoDB does not write asynchronously: {rings:?}");
+        let maps = fs::read_to_string(format!("/proc/{}/maps", cluster.agent("f/db")["pid"]));
+        assert!(maps.unwrap().contains("/[aio]"), "InnoDB does not write asynchronously");
         cluster.cut_power(&[victim]);
         await_writes(&log, "mariadb", now_ns(), 1);
         cluster.mend(victim);
