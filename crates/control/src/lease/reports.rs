@@ -43,7 +43,7 @@ impl Reports {
     /// Returns the recent renewal of a node, if there is one.
     pub(crate) fn renewal(&self, node: NodeId) -> Option<RenewRequest> {
         let all = self.renewals.lock().expect("no holder panics");
-        all.get(&node).filter(|(at, _)| at.elapsed() < REPORT_KEPT).map(|(_, it)| it.clone())
+        all.get(&node).filter(|(at, _)| at.elapsed() < REPORT_KEPT).map(|(_, it)| *it)
     }
 
     /// Stores a renewal, which ends the report of a failed disk.
@@ -51,7 +51,7 @@ impl Reports {
         self.renewals
             .lock()
             .expect("no holder panics")
-            .insert(node, (Instant::now(), request.clone()));
+            .insert(node, (Instant::now(), *request));
         self.failed_disks.lock().expect("no holder panics").remove(&node);
     }
 

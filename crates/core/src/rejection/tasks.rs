@@ -109,6 +109,11 @@ impl TaskRejection {
     }
 }
 
+fn describe_cycle(path: &[AgentId]) -> String {
+    let names: Vec<String> = path.iter().map(ToString::to_string).collect();
+    format!("these agents would wait for each other, {}", names.join(" → "))
+}
+
 impl fmt::Display for TaskRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const WAIT: &str = "wait until some tasks have ended, or cancel some";
@@ -172,10 +177,7 @@ impl fmt::Display for TaskRejection {
                 "agent {name} may submit {} tasks an hour outside of a task: try again later",
                 limits::DELEGATIONS_PER_HOUR_MAX
             ),
-            Self::Cycle(path) => {
-                let path: Vec<String> = path.iter().map(ToString::to_string).collect();
-                format!("these agents would wait for each other, {}: {DO_IT}", path.join(" → "))
-            }
+            Self::Cycle(path) => format!("{}: {DO_IT}", describe_cycle(path)),
             Self::ScheduleExists(..) => {
                 format!("schedule {name} exists already: choose another name, or use --replace")
             }

@@ -308,7 +308,7 @@ impl Renewal {
                 let pause: Duration = period / CALLS_PER_PERIOD;
                 loop {
                     let limit: Duration = deadline.saturating_duration_since(Instant::now());
-                    let answer = renew(node, channel.clone(), request.clone(), limit).await;
+                    let answer = renew(node, channel.clone(), *request, limit).await;
                     let may_pass: bool = answer.as_ref().is_err_and(|status| !is_refusal(status));
                     if !may_pass || Instant::now() + pause >= deadline {
                         return (member, answer);

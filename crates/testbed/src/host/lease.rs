@@ -40,7 +40,7 @@ async fn ask(voters: &mut Voters, request: &RenewRequest) -> Option<RenewRespons
                 sleep(Duration::from_millis(500)).await;
             }
             loop {
-                match timeout(Duration::from_secs(2), voter.renew(request.clone())).await {
+                match timeout(Duration::from_secs(2), voter.renew(*request)).await {
                     Ok(Ok(granted)) => return Some(granted.into_inner()),
                     Ok(Err(status)) if reason(&status).as_deref() == Some("LEASE_REFUSED") => {
                         return None;
