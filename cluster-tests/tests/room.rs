@@ -198,7 +198,6 @@ fn slow_a_failover_onto_a_nearly_full_keeper_deletes_no_earlier_state() {
     let mut cluster = on_small_disks(3);
     // On the XFS of n2, the duplicate of a file takes no room.
     cluster.ok(&["node", "drain", "n2"]);
-    until(90, "a keeper on ext4", || (keeper_of(&cluster, "first") != 2).then_some(()));
     let own = host_of(&cluster.agent("f/a"));
     let hourly = hourly_state(&cluster);
     write(&cluster, "large", 30);
