@@ -48,10 +48,7 @@ impl Reports {
 
     /// Stores a renewal, which ends the report of a failed disk.
     pub(super) fn note_renewal(&self, node: NodeId, request: &RenewRequest) {
-        self.renewals
-            .lock()
-            .expect("no holder panics")
-            .insert(node, (Instant::now(), *request));
+        self.renewals.lock().expect("no holder panics").insert(node, (Instant::now(), *request));
         self.failed_disks.lock().expect("no holder panics").remove(&node);
     }
 
