@@ -180,7 +180,7 @@ WITH_PARTS: dict[str, object] = {
         *("poll 8", "spool 8", "copy 404", "copy 200", "poll 9", "spool 9", "copy hang"),
     ],
     "breaker": [False, False, True],
-    "slack": ["copy 200", "ack a", "turn b before its ack", "ack b", "ack c"],
+    "slack": ["copy 200", "ack a", "turn b before its ack", "copied late", "ack b", "ack c"],
     "discord": [ADMITTED, ADMITTED, "refused", "refused", "agent:main:bound"],
 }
 # An OpenClaw that does better than this may no longer need the part.

@@ -12,6 +12,7 @@ import { json } from "node:stream/consumers";
 import { loadFunction } from "./openclaw/modules.mjs";
 
 const DIST = process.argv[2];
+const SLACK_TIMEOUT_MS = 3000;
 const events = new EventEmitter();
 
 /** @type {(pattern: string, name: string) => Promise<Function>} */
@@ -19,7 +20,7 @@ const load = (pattern, name) => loadFunction(`${DIST}/${pattern}`, name);
 
 /** @type {string[]} Steps of the present scene. */
 let steps = [];
-/** @type {(number | "drop" | "hang")[]} The node's next answers. */
+/** @type {(number | "drop" | "hang" | "late")[]} The node's next answers. */
 let answers = [];
 /** @type {{ update_id: number }[]} Updates that no poll has confirmed. */
 let updates = [];
@@ -40,6 +41,7 @@ const server = createServer(async (request, response) => {
     const answer = isAgent && request.method === "POST" ? answers.shift() : 401;
     note(`copy ${answer}`);
     if (answer === "drop") request.socket.destroy();
+    else if (answer === "late") setTimeout(() => (note("copied late"), response.end("{}")), SLACK_TIMEOUT_MS);
     else if (answer !== "hang") response.writeHead(answer).end("{}");
     return;
   }
@@ -93,13 +95,13 @@ async function openSpool(channelId) {
 }
 
 /**
- * Sends two events in socket mode, the second while the node hangs, and a third in HTTP mode.
+ * Sends two events in socket mode, the second while the copy is late, and a third in HTTP mode.
  * @returns {Promise<string[]>}
  */
 async function slack() {
   const create = await load("extensions/slack/dist/.setup/provider-*", "createSlackDurableIngress");
   const ingress = create({ queue: await openSpool("slack") });
-  answers = [200, "hang"];
+  answers = [200, "late"];
   ingress.start();
   for (const [id, client] of [["a", {}], ["b", {}], ["c", undefined]]) {
     const body = { type: "event_callback", event_id: id, event: { type: "message", channel: id } };
@@ -114,7 +116,7 @@ async function slack() {
   }
   await ingress.stop();
   // The turn and the request for the copy run side by side.
-  return steps.filter((step) => step !== "copy hang");
+  return steps.filter((step) => step !== "copy late");
 }
 
 /**

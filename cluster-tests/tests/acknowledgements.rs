@@ -124,15 +124,22 @@ fn an_acknowledgement_waits_for_four_syncs_in_a_row_and_survives_a_power_cut() {
 }
 
 #[test]
-fn a_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
+fn only_a_loose_bot_serves_while_its_keeper_hangs_and_the_cluster_says_so() {
     let mut cluster = with_keeper(CALM, "worker");
     cluster.point_at(&[1]);
     assert!(is_accepted(&cluster, 1, "Accept: */*", "copied"));
     assert_eq!(copy_of(&cluster, "f/hook"), "copied");
     cluster.signal(2, "STOP");
+    let slack = "curl -ks -XPOST -w %{http_code} -H X-Slack-Signature:v0=0";
+    let refused = cluster.shell(1, &format!("{slack} https://127.0.0.1:8443/a/f/hook/in/refused"));
+    assert_eq!(refused.out, "503");
+
+    cluster.ok(&["agent", "update", "f/hook", "--home", "loose"]);
+    let trace = Trace::start(cluster.daemon_pid(1), &["--trace=syncfs"]);
     for word in ["first", "second"] {
         assert!(is_accepted(&cluster, 1, "X-Slack-Signature: v0=0", word));
     }
+    until(30, "a sync for each answer", || (trace.calls_with("/f/hook").len() >= 2).then_some(()));
     assert_eq!(copy_of(&cluster, "f/hook"), "copied");
     cluster.signal(2, "CONT");
     until(30, "the exceptions", || {
@@ -155,8 +162,11 @@ fn an_acknowledgement_that_follows_no_write_needs_no_keeper() {
     cluster.signal(2, "STOP");
     assert_eq!(sync(&cluster).trim(), r#"{"copied":true}"#);
     fs::write(cluster.folder(1, "fleets").join("f/hook/memory"), "uncopied").unwrap();
-    assert_eq!(sync(&cluster).trim(), r#"{"copied":false}"#);
+    let impatient = format!("{SYNC} --max-time 2; echo $?");
+    assert_eq!(cluster.ok(&["agent", "exec", "f/hook", "--", "sh", "-c", &impatient]).trim(), "28");
     cluster.signal(2, "CONT");
+    assert_eq!(sync(&cluster).trim(), r#"{"copied":true}"#);
+    assert_eq!(copy_of(&cluster, "f/hook"), "uncopied");
 }
 
 #[test]
@@ -177,6 +187,7 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
     cluster.point_at(&[1]);
     cluster.ok(&["node", "uncordon", "n2"]);
     cluster.ok(&["agent", "move", "f/hook", "n2"]);
+    cluster.ok(&["agent", "update", "f/hook", "--home", "loose"]);
     assert!(is_accepted(&cluster, 2, "Accept: */*", "copied"));
     // No round can copy a file of over 1 TiB.
     let large = fs::File::create(cluster.folder(2, "fleets").join("f/hook/large")).unwrap();

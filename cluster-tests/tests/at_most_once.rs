@@ -38,7 +38,16 @@ fn place_command(cluster: &Cluster, count: u32, host: u32, command: &[impl AsRef
     let others: Vec<String> = (1..=count).filter(|n| *n != host).map(|n| format!("n{n}")).collect();
     others.iter().for_each(|name| drop(cluster.ok(&["node", "cordon", name])));
     cluster.ok(&["fleet", "create", "f"]);
-    let create = ["agent", "create", "f/a1", "--runtime", "exec", "--allow-overcommit", "--"];
+    let create = [
+        "agent",
+        "create",
+        "f/a1",
+        "--runtime",
+        "exec",
+        "--allow-overcommit",
+        "--home=loose",
+        "--",
+    ];
     let command = command.iter().map(AsRef::as_ref);
     cluster.ok(&create.into_iter().chain(command).collect::<Vec<_>>());
     assert_eq!(host_of(&cluster.agent("f/a1")), host);

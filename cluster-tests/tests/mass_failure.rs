@@ -19,7 +19,7 @@ fn agents_of_too_many_lost_nodes_wait_for_them_or_for_an_operator() {
     const AGENTS: u32 = 5;
     // One lost node may be the keeper for the other, which is a second reason to wait.
     let mut cluster = Cluster::hosts(5).timers("uncopied_wait_ms = 0").form(5, "fast");
-    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&["fleet", "create", "f", "--home=loose"]);
     for n in 1..=AGENTS {
         let (name, script) = (format!("f/a{n}"), exclusive(&cluster.shared(), &format!("a{n}")));
         let command = ["--", "/bin/sh", "-c", &script];

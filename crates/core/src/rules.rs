@@ -148,6 +148,9 @@ pub(crate) const RULES_OF_COLD_UPGRADES: u32 = 13;
 /// First version that keeps a stored webhook until its agent accepts it or somebody discards it.
 pub const RULES_OF_KEPT_WEBHOOKS: u32 = 14;
 
+/// First version that stores the rule `loose`, and whether the copy of a failover was whole.
+pub const RULES_OF_HELD_ANSWERS: u32 = 14;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -79,6 +79,8 @@ pub use proxy::Outbound;
 /// The host's decisions that need no process. The scripted host of the tests shares them, so that
 /// both hosts refuse the same calls.
 pub mod rules {
+    pub use fleet_supervision::acknowledgements::Need;
+
     pub use crate::{
         access::{
             attempts::POLL as ATTEMPT_POLL, message::check_message, public::port as public_port,

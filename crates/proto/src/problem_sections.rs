@@ -68,7 +68,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("reference/condition.md#unanswered-messages", &["AGENT_MESSAGE_UNANSWERED"]),
     ("reference/messages.md#what-becomes-of-each-message", &["GUESTS_UNANSWERED"]),
     ("reference/messages.md#when-the-chat-service-the-model-or-the-disk-fails", &["INBOX_DAMAGED"]),
-    ("reference/messages.md#when-no-copy-is-possible", &["ANSWERS_UNCOPIED"]),
+    ("reference/messages.md#when-no-copy-is-possible", &["ANSWERS_HELD", "ANSWERS_UNCOPIED"]),
     ("reference/channels.md#faults-of-an-account", &["CHANNEL_ACCOUNT_FAULT"]),
     ("reference/models.md#health", &["ROUTE_BROKEN", "MODEL_CALLS_FAILING"]),
     ("reference/usage.md#budgets", &["BUDGET_LOW", "BUDGET_SPENT"]),

@@ -47,6 +47,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("AGENT_NOT_SERVING", Critical, "{} is out of service", "agent get {}"),
     kind("AGENT_MESSAGES_FAILING", Critical, "the messages of {} keep failing", "agent logs {}"),
     kind("AGENT_MESSAGE_UNANSWERED", Critical, "{} keeps guests waiting", "agent get {}"),
+    kind("ANSWERS_HELD", Critical, "the answers of {} wait for a copy", "agent get {}"),
     kind("AGENT_CHANNEL_DOWN", Critical, "{} has a channel that is down", "agent get {}"),
     kind("ROUTE_BROKEN", Critical, "a model route of {} is broken", "fleet get {}"),
     kind("BUDGET_SPENT", Critical, "{} has spent its budget", "usage"),

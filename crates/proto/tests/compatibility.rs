@@ -26,6 +26,8 @@ const REMOVED: &[&str] = &[
     "fleet.internal.lease.v1.RenewRequest.holds_answers",
     "fleet.internal.lease.v1.RenewRequest.overdue_agents",
     "fleet.internal.lease.v1.RenewRequest.uncopied_agents",
+    "fleet.internal.host.v1.CheckPathResponse.copied_generation",
+    "fleet.internal.storage.v1.HttpRequest.accepted_by_generation",
     "fleet.internal.lease.v1.RenewResponse.hold_answers",
     "fleet.internal.lease.v1.RenewResponse.is_doubted",
     "fleet.internal.raft.v1.RequestVoteRequest.leadership_transfer",

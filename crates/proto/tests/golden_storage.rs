@@ -221,7 +221,12 @@ fn happenings() -> Vec<core::EventKind> {
         EventKind::AgentKept,
         EventKind::AgentDeleted,
         EventKind::HomeLeftBehind,
-        EventKind::HomeCopyUsed { copy: NodeId(6), former: NodeId(5), behind_ms: 3_100 },
+        EventKind::HomeCopyUsed {
+            copy: NodeId(6),
+            former: NodeId(5),
+            behind_ms: 3_100,
+            is_whole: false,
+        },
         EventKind::HomeAccepted,
         EventKind::NodeAdmitted { role: core::Role::Voter },
         EventKind::NodeRegistered { epoch: Epoch(4) },

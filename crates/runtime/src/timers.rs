@@ -98,7 +98,7 @@ pub struct Timers {
     /// Pause before an agent that is parked for crashes is tried again.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub parked_retry_ms: u64,
-    /// Time for which an agent waits for a lost node that has acknowledged writes without a copy.
+    /// Time for which an agent with a loose HOME waits for a lost node that has uncopied writes.
     #[serde(deserialize_with = "amount::milliseconds")]
     pub uncopied_wait_ms: u64,
 }

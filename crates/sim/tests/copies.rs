@@ -15,7 +15,9 @@ fn every_promise_holds() {
             |broken| panic!("{broken:?}; replay: cargo xtask sim --copies 1 --seed {seed}");
         tally.add(&run(seed, None).unwrap_or_else(replay));
     }
+    assert_eq!(tally.excesses(WORLDS), [""; 0]);
     let cases = [
+        "confirmations without a round",
         "named losses",
         "returns to a copy",
         "losses that a copy shows later",
@@ -28,14 +30,20 @@ fn every_promise_holds() {
 }
 
 #[test]
-fn every_fault_of_the_last_release_is_found() {
+fn every_planted_mistake_is_found() {
     for mistake in Mistake::ALL {
         let promise = match mistake {
             Mistake::OrdersByAge => "no write is lost while a reachable node has it",
             Mistake::TrustsOldDisks => "a loss is named once a copy shows it",
-            Mistake::TimerReleases => "each loss is named",
+            Mistake::TimerReleases
+            | Mistake::SkipsSync
+            | Mistake::TrustsOldReports
+            | Mistake::ConfirmsBeforeReport
+            | Mistake::TrustsSentRounds => "each loss is named",
             Mistake::FencesFromMemory => "a node that cannot be called loses its agents",
             Mistake::GuessesLosses => "no named loss is false",
+            Mistake::TimerEndsWait => "each acknowledgement has a copy while another node is up",
+            Mistake::TimerAcceptsLoss => "only a person gives an acknowledged write up",
         };
         let breaks = |seed| run(seed, Some(mistake)).is_err_and(|it| it.promise == promise);
         assert!((0..MISTAKE_SEEDS).any(breaks), "{mistake:?} was not found");

@@ -10,8 +10,10 @@
 //! confirms all requests that were made before its round began.
 //!
 //! # Guarantees
-//! - An acknowledgement leaves only when each node that the log may list has confirmed it. No
-//!   timeout releases it: a timeout only makes the node ask for a shorter list.
+//! - An acknowledgement waits for a keeper without a limit, unless no other node is up or the owner
+//!   has chosen otherwise ([`Need`]).
+//! - An acknowledgement leaves only when each node that the log may list has confirmed it. A
+//!   timeout only makes the node ask for a shorter list.
 //! - A node enters the list only if it has confirmed each acknowledgement that has left.
 //! - An agent that outlasts its leader may acknowledge alone. [`Acknowledgements::is_untold`] then
 //!   says so until the log knows.
@@ -23,7 +25,7 @@ mod tests;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use fleet_types::NodeId;
+use fleet_types::{AgentClass, NodeId};
 
 /// Time for which an acknowledgement with one copy waits for the second keeper of a move, in
 /// milliseconds.
@@ -34,10 +36,33 @@ const SECOND_KEEPER_WAIT_MS: u64 = 400;
 pub enum Release {
     /// A keeper has the agent's files.
     Copied,
-    /// No keeper has confirmed the files in time.
+    /// No keeper has confirmed the files in time, and the agent does not need a copy.
     Late,
-    /// No other node can keep a copy.
+    /// No other node is up.
     WithoutKeeper,
+}
+
+/// The thing that an acknowledgement still waits for after its limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Need {
+    /// A keeper must have the files, so the limit has no effect.
+    #[default]
+    Copy,
+    /// The log must know that no keeper has the files.
+    List,
+    /// The acknowledgement leaves.
+    Nothing,
+}
+
+impl Need {
+    /// Returns the need of an agent. The agent `is_loose` if its owner prefers answers to copies.
+    pub fn of(class: AgentClass, is_loose: bool, has_leader: bool) -> Self {
+        match () {
+            () if class != AgentClass::Strict && !has_leader => Self::Nothing,
+            () if is_loose => Self::List,
+            () => Self::Copy,
+        }
+    }
 }
 
 /// A list that the log should have.
@@ -54,9 +79,30 @@ pub struct WantedList {
 struct Waiting {
     began_ms: u64,
     limit_ms: u64,
-    may_leave_alone: bool,
     /// Time at which the first keeper confirmed the request.
     copied_ms: Option<u64>,
+}
+
+/// A moment up to which a round has all writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Moment {
+    /// Serial number of the round.
+    round: u64,
+    /// Number of the requests until then.
+    request: u64,
+}
+
+/// The node's knowledge of a keeper that the leader has named.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Keeper {
+    /// The highest request that the keeper has confirmed.
+    confirmed: Option<u64>,
+    is_called: bool,
+    /// The first moment since the call began at which a round for this keeper read HOME. The keeper
+    /// answers only when it has that moment or a later one.
+    moment: Option<Moment>,
+    /// Serial number of a round whose state or a later one is on the keeper's disk.
+    safe_round: Option<u64>,
 }
 
 /// The acknowledgements of one generation of an agent. All times are of one monotonic clock.
@@ -73,10 +119,12 @@ pub struct Acknowledgements {
     uncopied: BTreeMap<u64, u64>,
     /// Number of the requests at the latest beginning of a round.
     requests_at_round: u64,
-    /// The keepers that the leader has named, each with the highest request that it has confirmed.
-    keepers: BTreeMap<NodeId, Option<u64>>,
-    /// True if the leader will name no keeper.
+    /// Time of the oldest request that has neither left nor got its copy, also without a caller.
+    held_since_ms: Option<u64>,
+    keepers: BTreeMap<NodeId, Keeper>,
+    /// True if no other node is up.
     is_without_keeper: bool,
+    need: Need,
     /// All nodes that the log may list; none if they are unknown.
     listed: Option<BTreeSet<NodeId>>,
     /// The latest proposal, until the log is known to have it.
@@ -90,20 +138,27 @@ impl Acknowledgements {
         Self { is_untold: true, ..Self::default() }
     }
 
-    /// Follows the leader's choice of keepers. `are_available` says that one will be named soon.
+    /// Follows the leader's choice of keepers. `are_available` says that another node is up.
     pub fn set_keepers(&mut self, named: impl Iterator<Item = NodeId>, are_available: bool) {
-        self.keepers =
-            named.map(|node| (node, self.keepers.get(&node).copied().flatten())).collect();
+        self.keepers = named
+            .map(|node| (node, self.keepers.get(&node).copied().unwrap_or_default()))
+            .collect();
         self.is_without_keeper = self.keepers.is_empty() && !are_available;
     }
 
-    /// Adds an acknowledgement that waits for at most `limit_ms`, and returns its number.
-    pub fn request(&mut self, now_ms: u64, limit_ms: u64, may_leave_alone: bool) -> u64 {
+    /// Sets the need of all acknowledgements, also of those that wait already.
+    pub fn set_need(&mut self, need: Need) {
+        self.need = need;
+    }
+
+    /// Adds an acknowledgement whose [`Need`] decides after `limit_ms`, and returns its number.
+    pub fn request(&mut self, now_ms: u64, limit_ms: u64) -> u64 {
         self.requests += 1;
+        self.held_since_ms.get_or_insert(now_ms);
         if self.uncopied.last_key_value().is_none_or(|(last, _)| *last <= self.requests_at_round) {
             self.uncopied.insert(self.requests, now_ms);
         }
-        let waiting = Waiting { began_ms: now_ms, limit_ms, may_leave_alone, copied_ms: None };
+        let waiting = Waiting { began_ms: now_ms, limit_ms, copied_ms: None };
         self.waiting.insert(self.requests, waiting);
         self.requests
     }
@@ -119,7 +174,7 @@ impl Acknowledgements {
     }
 
     fn has_confirmed(&self, keeper: NodeId, request: u64) -> bool {
-        self.keepers.get(&keeper).is_some_and(|confirmed| *confirmed >= Some(request))
+        self.keepers.get(&keeper).is_some_and(|it| it.confirmed >= Some(request))
     }
 
     /// Returns whether the node has to ask a keeper for a round.
@@ -133,27 +188,81 @@ impl Acknowledgements {
         self.requests
     }
 
+    /// Notes that a call to a keeper begins.
+    pub fn begin_call(&mut self, keeper: NodeId) {
+        if let Some(keeper) = self.keepers.get_mut(&keeper) {
+            (keeper.is_called, keeper.moment) = (true, None);
+        }
+    }
+
+    /// Notes that the round with this serial number will send a keeper all writes until now. So the
+    /// requests that were made while the call to the keeper was under way need no further round.
+    pub fn note_moment(&mut self, keeper: NodeId, round: u64) {
+        let called = self.keepers.get_mut(&keeper).filter(|it| it.is_called && it.moment.is_none());
+        if let Some(keeper) = called {
+            keeper.moment = Some(Moment { round, request: self.requests });
+            self.requests_at_round = self.requests;
+        }
+    }
+
+    /// Notes that a keeper has answered its call. Returns the requests that its round is known to
+    /// cover; 0 if it covers only those before the call.
+    pub fn end_call(&mut self, keeper: NodeId) -> u64 {
+        let Some(keeper) = self.keepers.get_mut(&keeper) else { return 0 };
+        keeper.is_called = false;
+        let Some(moment) = keeper.moment.take() else { return 0 };
+        keeper.safe_round = Some(moment.round);
+        moment.request
+    }
+
+    /// Notes the serial number of a round that a keeper has on its disk; none if the keeper may
+    /// have lost its copy.
+    pub fn note_safe_round(&mut self, keeper: NodeId, round: Option<u64>) {
+        if let Some(keeper) = self.keepers.get_mut(&keeper) {
+            keeper.safe_round = round;
+        }
+    }
+
+    /// Returns the latest round that a keeper is known to have on its disk. The keeper needs no
+    /// call if HOME has not changed since that round.
+    pub fn safe_round(&self, keeper: NodeId) -> Option<u64> {
+        self.keepers.get(&keeper)?.safe_round
+    }
+
     /// Notes that a keeper has all that the agent wrote before a request. The request 0 stands for
     /// the start of this daemon.
     pub fn confirm(&mut self, keeper: NodeId, request: u64, now_ms: u64) {
-        let Some(confirmed) = self.keepers.get_mut(&keeper) else { return };
-        *confirmed = Some(request).max(*confirmed);
+        let Some(keeper) = self.keepers.get_mut(&keeper) else { return };
+        keeper.confirmed = Some(request).max(keeper.confirmed);
         self.uncopied.retain(|first, _| *first > request);
+        if self.uncopied.is_empty() {
+            self.hold_only_waiting();
+        }
         for (_, waiting) in self.waiting.range_mut(..=request) {
             waiting.copied_ms.get_or_insert(now_ms);
         }
     }
 
+    fn hold_only_waiting(&mut self) {
+        self.held_since_ms = self.waiting.first_key_value().map(|(_, it)| it.began_ms);
+    }
+
+    /// Returns for how long the node has held acknowledgements back.
+    pub fn held_ms(&self, now_ms: u64) -> u64 {
+        self.held_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms))
+    }
+
     fn is_copied(&self, request: u64) -> bool {
-        self.keepers.values().any(|confirmed| *confirmed >= Some(request))
+        self.keepers.values().any(|it| it.confirmed >= Some(request))
     }
 
     /// Returns the time at which an acknowledgement stops waiting for a keeper.
     fn deadline_ms(&self, waiting: &Waiting) -> u64 {
-        if self.is_without_keeper {
-            return 0;
+        match self.need {
+            _ if self.is_without_keeper => 0,
+            Need::Copy => u64::MAX,
+            Need::List | Need::Nothing => self.since_ms(waiting).saturating_add(waiting.limit_ms),
         }
-        self.since_ms(waiting).saturating_add(waiting.limit_ms)
     }
 
     /// Returns the time from which the wait of an acknowledgement counts.
@@ -182,12 +291,18 @@ impl Acknowledgements {
             () => Release::Late,
         };
         if !self.is_kept_by_list(request) {
-            (is_over && waiting.may_leave_alone).then_some(())?;
+            (is_over && self.need == Need::Nothing).then_some(())?;
             self.is_untold = true;
         }
         self.waiting.remove(&request);
         self.released = self.released.max(request);
+        self.hold_only_waiting();
         Some(release)
+    }
+
+    /// Returns whether an acknowledgement is about to leave without a copy.
+    fn is_late(&self, waiting: &Waiting, now_ms: u64, lead_ms: u64) -> bool {
+        now_ms + lead_ms.min(waiting.limit_ms / 2) >= self.deadline_ms(waiting)
     }
 
     /// Returns whether an acknowledgement has waited long enough to go on without a listed node.
@@ -195,13 +310,12 @@ impl Acknowledgements {
         if self.is_kept_by_list(request) {
             return false;
         }
-        let is_late = now_ms + lead_ms.min(waiting.limit_ms / 2) >= self.deadline_ms(waiting);
         let may_follow = |node: &NodeId| {
             self.keepers.contains_key(node)
                 && waiting.copied_ms.is_some_and(|at_ms| now_ms < at_ms + SECOND_KEEPER_WAIT_MS)
         };
         let awaits_second = self.lacking(request).is_some_and(|mut all| all.any(may_follow));
-        is_late || self.is_copied(request) && !awaits_second
+        self.is_late(waiting, now_ms, lead_ms) || self.is_copied(request) && !awaits_second
     }
 
     /// Returns the list to propose, if the list in the log should change.
@@ -215,8 +329,14 @@ impl Acknowledgements {
         let is_whole = |node: &NodeId| self.has_confirmed(*node, needed.max(self.released));
         let nodes: BTreeSet<NodeId> = self.keepers.keys().copied().filter(is_whole).collect();
         let is_news = self.proposed.is_some() || self.listed.as_ref() != Some(&nodes);
-        // A lost keeper stays listed until an acknowledgement lacks it, because it may return.
-        (first.is_some() || self.is_untold || is_news && !nodes.is_empty()).then(|| WantedList {
+        // A lost keeper stays listed until an acknowledgement leaves without it, as it may return.
+        let is_wanted: bool = match nodes.is_empty() {
+            true => {
+                first.is_some() && self.waiting.values().any(|it| self.is_late(it, now_ms, lead_ms))
+            }
+            false => first.is_some() || is_news,
+        };
+        (is_wanted || self.is_untold).then(|| WantedList {
             nodes,
             waited_ms: first.map(|(_, waiting)| now_ms.saturating_sub(self.since_ms(waiting))),
         })

@@ -114,6 +114,17 @@ impl Testbed {
         }
     }
 
+    /// Gives an agent the rule `loose`.
+    pub async fn loosen(&self, agent: &str) {
+        let mut agent: Agent = self.get_agent(agent).await;
+        let home = agent.spec.get_or_insert_default().home.get_or_insert_default();
+        home.set_mode(v1::home_policy::Mode::Loose);
+        let mut request = v1::UpdateAgentRequest { agent: Some(agent), ..Default::default() };
+        request.update_mask.get_or_insert_default().paths.push("spec.home".into());
+        let mut changes = v1::change_service_client::ChangeServiceClient::new(self.admin());
+        ok(Box::pin(changes.update_agent(request)).await);
+    }
+
     /// Stops an agent, and waits until its host has confirmed the stop.
     pub async fn stop_agent(&self, agent: &str) {
         let name: String = agent_name(agent);

@@ -181,6 +181,11 @@ impl Testbed {
         self.with_script(agent, |it| it.stalled_keeper = node);
     }
 
+    /// Lets no node update its copy of an agent's HOME, or all again.
+    pub fn stall_all_copies(&self, agent: &str, are_stalled: bool) {
+        self.with_script(agent, |it| it.stalls_all_keepers = are_stalled);
+    }
+
     /// Lets `server` answer on the port of an agent with this offset.
     pub fn serve_port(&self, agent: &str, offset: u32, server: &Server) {
         self.with_script(agent, |it| it.ports.insert(offset, server.address));

@@ -62,6 +62,7 @@ pub(crate) struct Script {
     pub(crate) work: String,
     /// The node on which copies of the agent's HOME make no progress.
     pub(crate) stalled_keeper: Option<fleet_types::NodeId>,
+    pub(crate) stalls_all_keepers: bool,
     pub(crate) received: Vec<Message>,
     /// The notes with which the node has asked the agent for a turn, by their request ids.
     pub(crate) notes: BTreeMap<String, String>,

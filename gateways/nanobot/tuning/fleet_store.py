@@ -48,8 +48,6 @@ from fleet_patch import find
 # A message that ends its gateway each time must not get the agent parked.
 ATTEMPTS_MAX: int = 5
 KNOWN_MAX: int = 2000
-# With their pauses, these attempts outlast a daemon that is away for 30 s.
-COPY_ATTEMPTS: int = 60
 COPY_PAUSE_S: float = 0.5
 WRITE_PAUSE_S: float = 0.5
 READ_PAUSES_S: tuple[float, ...] = (0.05, 0.25, 1, 2)
@@ -128,22 +126,24 @@ def is_disk_failure(error: BaseException | None) -> bool:
     return str(getattr(error, "sqlite_errorname", "")).startswith(SQLITE_DISK_ERRORS)
 
 
-def request_copy() -> None:
-    """Waits until another node has HOME, or until the own node says that no copy is possible."""
+def request_copy(is_stopping: Callable[[], bool]) -> None:
+    """Waits until the node allows an acknowledgement, however long that takes."""
     if "FLEET_URL" not in os.environ:
         return
     url: SplitResult = urlsplit(os.environ["FLEET_URL"])
     headers: dict[str, str] = {"Authorization": f"Bearer {os.environ['FLEET_KEY']}"}
-    for _ in range(COPY_ATTEMPTS):
-        # The call has no timeout, because a node holds it while the leader prepares a fence.
+    while True:
+        # The call has no timeout, because a node holds it until a keeper has HOME.
         node: HTTPConnection = HTTPConnection(url.netloc, timeout=None)
         # The daemon may be restarting.
         with suppress(OSError, HTTPException), closing(node):
             node.request("POST", f"{url.path}/home/sync", headers=headers)
             if node.getresponse().status == 200:
                 return
+        # An orderly stop would wait for this thread. The next process resumes as after a crash.
+        if is_stopping():
+            os._exit(1)
         time.sleep(COPY_PAUSE_S)
-    warn("the node does not answer, so messages are acknowledged without a copy")
 
 
 class Store:
@@ -264,5 +264,5 @@ class Store:
             if self.copied_changes < wanted:
                 covered = self.changes
                 await self.written()
-                await asyncio.to_thread(request_copy)
+                await asyncio.to_thread(request_copy, self.is_stopping)
                 self.copied_changes = covered

@@ -5,11 +5,7 @@ const { Agent, request } = require("node:http");
 const { setTimeout: sleep } = require("node:timers/promises");
 
 const { FLEET_URL, FLEET_KEY, PORT_BASE, PORT_COUNT } = process.env;
-// With their pauses, these attempts outlast a daemon that is away for 30 s.
-const COPY_ATTEMPTS = 120;
 const COPY_RETRY_MS = 250;
-// Slack expects an acknowledgement within 3 s.
-const SLACK_WAIT_MS = 2000;
 
 /**
  * Asks the node to copy the HOME, and returns whether the node's answer is final.
@@ -29,41 +25,28 @@ function requestCopy(signal) {
 }
 
 /**
- * Waits until another node has the HOME, the node gives up or stays away, or `signal` aborts.
+ * Waits until the node allows an acknowledgement, or `signal` aborts.
  *
- * A call has no timeout, because a node holds it while the leader prepares a fence.
+ * A call has no timeout, because a node holds it until a keeper has the HOME.
  * @param {AbortSignal} [signal]
  * @returns {Promise<void>}
  */
 async function awaitCopy(signal) {
   if (!FLEET_URL) return;
-  for (let attempt = 0; attempt < COPY_ATTEMPTS; attempt += 1) {
-    if (signal?.aborted || (await requestCopy(signal))) return;
+  while (!signal?.aborted && !(await requestCopy(signal))) {
     await sleep(COPY_RETRY_MS, undefined, { signal }).catch(() => {});
   }
-  console.error("the node does not answer; the gateway acknowledges without a copy of the HOME");
 }
 
 /**
- * Waits for the copy for as long as Slack allows.
- * @returns {Promise<void>}
- */
-async function awaitCopyForSlack() {
-  const timeout = AbortSignal.timeout(SLACK_WAIT_MS);
-  await awaitCopy(timeout);
-  if (timeout.aborted) {
-    console.error(`no copy of the HOME after ${SLACK_WAIT_MS} ms; acknowledging without one`);
-  }
-}
-
-/**
- * Returns a Slack event whose `ack` returns at once, and acknowledges after the copy.
+ * Returns a Slack event whose `ack` returns at once, and acknowledges after the copy. Slack
+ * repeats an event whose copy takes more than 3 s.
  * @param {{ ack: () => Promise<void> }} event
  * @returns {{ ack: () => Promise<void> }}
  */
 function withAckAfterCopy(event) {
   const ack = async () => {
-    awaitCopyForSlack()
+    awaitCopy()
       .then(() => event.ack())
       .catch((error) => console.error(`cannot acknowledge an event of Slack: ${error.message}`));
   };

@@ -550,10 +550,15 @@ fn agent_problem(
         && let Some(reason) = waits_for(state, agent)
     {
         let message = format!("agent {} waits: {}", agent.id, pending(reason, &agent.spec));
-        let action = match agent.writes().are_uncopied && waits_for_home(agent) {
-            true => {
+        let action = match waits_for_home(agent) {
+            true if agent.writes().are_uncopied => {
                 "bring its node back, which has acknowledged messages that no copy has; \
                      `fleet-cluster agent home accept` goes on without them"
+            }
+            true => {
+                "bring its node or its keeper back, which loses nothing; `fleet-cluster agent home \
+                 accept` starts it now without its latest writes, and `fleet-cluster agent get` \
+                 says how many seconds of them"
             }
             false => "`fleet-cluster agent explain` shows what would help",
         };

@@ -107,6 +107,9 @@ fn consequence(state: &State, node: &Node, remedy: Option<&Remedy>) -> String {
     let leaving = placements.filter(|placement| placement.evicting).count();
     match remedy {
         _ if node.status == NodeStatus::Fenced => "the node is fenced".into(),
+        Some(Remedy { hindrance: Some(why), .. }) if node.health.is_cut_off() => {
+            format!("agents stay there and their answers wait for copies, because {}", explain(why))
+        }
         Some(Remedy { hindrance: Some(why), .. }) => {
             format!("agents stay there, because {}", explain(why))
         }

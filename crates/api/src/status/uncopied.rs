@@ -1,22 +1,25 @@
-//! Names the agents whose acknowledgements leave without a copy.
+//! Names the agents whose acknowledgements wait for a copy, or leave without one.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use fleet_control::auth::caller::Caller;
+use fleet_control::{auth::caller::Caller, leader::homes::copies::Found};
 use fleet_core::{Agent, State};
 use fleet_proto::{
     problems::LOSS,
     resource,
     v1::{Problem, UncopiedAnswers},
 };
+use fleet_text::words::duration;
 use fleet_types::{AgentId, NodeId};
 
 use super::problems::problem;
-use crate::Api;
+use crate::{Api, home::node_name};
 
 /// Time for which an acknowledgement without a copy is a problem, in milliseconds. The time is
 /// below the delay of notifiers, so that a single exception wakes nobody.
 const SHOWN_MS: u64 = 50_000;
+/// Wait for a copy from which on it is a problem. The leader replaces a keeper within this time.
+const HELD_SHOWN: Duration = Duration::from_secs(10);
 
 /// Describes a risk. Only a node that takes calls reports the `answers`.
 fn describe_risk(id: &AgentId, answers: Option<&UncopiedAnswers>) -> Problem {
@@ -29,8 +32,7 @@ fn describe_risk(id: &AgentId, answers: Option<&UncopiedAnswers>) -> Problem {
     let message: String =
         format!("agent {id} {deed}; the loss of that node could lose such messages");
     let action: &str = "`fleet-cluster agent get` shows the keeper, and why its copy is late; \
-                        without a keeper, bring a second node back, end its drain, or finish \
-                        its upgrade";
+                        without a keeper, bring a second node back";
     Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }
 }
 
@@ -58,7 +60,40 @@ fn describe_loss(state: &State, agent: &Agent, node: NodeId) -> Problem {
 }
 
 impl Api {
-    /// Returns a problem for each agent that may have lost messages, or that answers without a copy.
+    /// Says why the keepers of an agent have not ended the wait of its acknowledgements.
+    fn cause_of_wait(&self, state: &State, agent: &Agent) -> String {
+        let copies: Vec<Found> = self.copies.of(agent);
+        let of_keeper = |node: NodeId| {
+            let name: String = node_name(state, node);
+            let copy = copies.iter().find(|it| it.node == node && it.report.is_copy);
+            match copy.map(|it| it.report.problem.as_str()).unwrap_or_default() {
+                "" => format!("the keeper {name} has not confirmed it yet"),
+                why => format!("the keeper {name} cannot update it: {why}"),
+            }
+        };
+        let keepers: Vec<NodeId> = self.copies.keepers(state, agent).unwrap_or_default();
+        match keepers.is_empty() {
+            true => "no other node can take it".into(),
+            false => keepers.into_iter().map(of_keeper).collect::<Vec<String>>().join("; "),
+        }
+    }
+
+    fn describe_held(&self, state: &State, agent: &Agent, held: Duration) -> Problem {
+        let (id, cause): (&AgentId, String) = (&agent.id, self.cause_of_wait(state, agent));
+        let held: String = duration(held.as_secs());
+        let message: String =
+            format!("the answers of agent {id} have waited {held} for a copy of its HOME; {cause}");
+        let action: String = format!(
+            "remove that cause or add a node, which loses nothing; or let the agent answer without \
+             a copy, so that the loss of its node loses these writes: `fleet-cluster agent update \
+             {id} --home loose`"
+        );
+        Problem { subject: resource::agent(id), ..problem("ANSWERS_HELD", message, &action) }
+    }
+
+    /// Returns a problem for each agent that may have lost messages, waits for a copy, or answers
+    /// without one.
+    ///
     /// A cluster of one node has no such risk, because it never has copies.
     pub(crate) fn uncopied_problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
         let reported: BTreeMap<AgentId, UncopiedAnswers> = self.copies.uncopied();
@@ -76,6 +111,9 @@ impl Api {
                 None => {}
             }
         }
+        let held = self.copies.held(state, HELD_SHOWN).into_iter();
+        let held = held.filter(|(agent, _)| caller.sees(&agent.id.fleet));
+        losses.extend(held.map(|(agent, held)| self.describe_held(state, agent, held)));
         losses.extend(risks);
         losses
     }

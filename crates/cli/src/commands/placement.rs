@@ -20,11 +20,13 @@ use crate::{
 /// Rules for the HOME of an agent that starts on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum HomeMode {
-    /// The agent continues with its HOME, or after the loss of its node with a copy that is a few
-    /// seconds old
+    /// Answers wait for a copy of the HOME, with which the agent continues after the loss of its
+    /// node
     Follow,
     /// The agent waits for its newest HOME, even if its node is lost
     Exact,
+    /// Like follow, but answers wait for at most 10 s, so a lost node can lose their writes
+    Loose,
     /// Each node has its own HOME for the agent, and there are no copies
     Local,
 }
@@ -34,6 +36,7 @@ impl From<HomeMode> for Mode {
         match mode {
             HomeMode::Follow => Self::Follow,
             HomeMode::Exact => Self::Exact,
+            HomeMode::Loose => Self::Loose,
             HomeMode::Local => Self::Local,
         }
     }

@@ -19,8 +19,9 @@
 //! - The state with the highest number wins. An epoch in which no acknowledgement has left counts
 //!   last, because a disk may have gone back before it. Ages decide only among copies without
 //!   numbers, and whether the owner allows the loss of the writes that nobody acknowledged.
-//! - If no state within reach has all acknowledged writes by the list in the log, the agent waits a
-//!   while for its node, and after a shutdown for good. Then the plan names the loss.
+//! - If no state within reach has all acknowledged writes by the list in the log, the agent waits
+//!   until one returns or an operator accepts the loss. An agent with a loose HOME waits only for a
+//!   while, unless its node was shut down. The plan names each loss.
 //!
 //! Example: an agent ran on node 1 until 12:00:00, and node 2 has a copy of 11:59:57. The copy is 3
 //! seconds behind, so the agent continues on node 2. If the copy were of 11:50:00, the agent would
@@ -131,7 +132,7 @@ pub struct Homes {
     pub unheard: Vec<NodeId>,
     /// The unheard nodes that may still answer. Only a choice that loses writes waits for them.
     pub awaited: Vec<NodeId>,
-    /// Agents with uncopied acknowledgements wait for their nodes if they left after this time.
+    /// Agents with loose HOMEs wait for their uncopied writes if they left after this time.
     pub patient_since: Timestamp,
 }
 
@@ -178,7 +179,7 @@ struct Allowance {
 
 impl Allowance {
     fn allows(self, lost_ms: u64) -> bool {
-        let follows = self.policy.mode() == HomeMode::Follow;
+        let follows = matches!(self.policy.mode(), HomeMode::Follow | HomeMode::Loose);
         self.is_accepted || follows && lost_ms <= self.policy.age_max_ms()
     }
 
@@ -201,12 +202,6 @@ impl Allowance {
 
 fn is_up(state: &State, node: NodeId) -> bool {
     state.nodes().get(&node).is_some_and(|node| node.status == NodeStatus::Active)
-}
-
-/// Returns whether the best of the `known` states has every acknowledged write.
-fn has_all_acknowledged(known: &[&KnownHome], list: &CopyList) -> bool {
-    let is_sound = best(known, Some(list)).is_some_and(|(home, _)| home.is_sound());
-    list.generation == Generation(0) || is_sound && known.iter().any(|home| home.is_whole(list))
 }
 
 /// Returns the newest of some states, and the latest time at which that state is known to have
@@ -233,6 +228,19 @@ fn best<'a>(
 impl Homes {
     fn awaits_report(&self, lost: Option<NodeId>) -> bool {
         self.awaited.iter().any(|node| lost != Some(*node))
+    }
+
+    /// Returns whether the best of the `known` states has every acknowledged write.
+    ///
+    /// A whole state vouches for another one with a higher number, but not by a report from before
+    /// the loss, because it may have got further writes since.
+    fn has_all_acknowledged(&self, known: &[&KnownHome], list: &CopyList) -> bool {
+        let vouches_for = |best: &KnownHome| {
+            let is_witness = |it: &KnownHome| it == best || !self.unheard.contains(&it.node);
+            best.is_sound() && known.iter().any(|it| it.is_whole(list) && is_witness(it))
+        };
+        list.generation == Generation(0)
+            || best(known, Some(list)).is_some_and(|it| vouches_for(it.0))
     }
 
     /// Returns the states of a name on live nodes, without those on the node that is `lost` now.
@@ -314,7 +322,7 @@ impl Homes {
         }
         let known = self.reachable(state, &agent.id, from.lost);
         let list = agent.writes().list.as_ref();
-        let is_whole = list.is_none_or(|list| has_all_acknowledged(&known, list));
+        let is_whole = list.is_none_or(|list| self.has_all_acknowledged(&known, list));
         // A state of a later generation exists only after a recovery.
         let newest = best(&known, list)
             .map(|(home, _)| home)
@@ -363,7 +371,7 @@ impl Homes {
     fn may_lack_writes(&self, state: &State, agent: &Agent, from: Departure<'_>) -> bool {
         let known = self.reachable(state, &agent.id, from.lost);
         if let Some(list) = agent.writes().list.as_ref() {
-            return !has_all_acknowledged(&known, list);
+            return !self.has_all_acknowledged(&known, list);
         }
         // Without a list, any node that has gone since the newest copy may have been the keeper.
         let copied = best(&known, None).map_or(Timestamp(0), |(_, current)| current);
@@ -375,19 +383,20 @@ impl Homes {
         agent.writes().are_uncopied || state.nodes().values().any(has_gone)
     }
 
-    /// Returns whether an agent waits for its lost node, because the states within reach may lack
+    /// Returns whether an agent waits for a lost node, because the states within reach may lack
     /// acknowledged writes.
     fn awaits_return(&self, state: &State, agent: &Agent, from: Departure<'_>) -> bool {
-        let Some(node) = from.former.and_then(|(id, _)| state.nodes().get(&id)) else {
-            return false;
+        let former: Option<&Node> = from.former.and_then(|(id, _)| state.nodes().get(&id));
+        let away = former.filter(|it| from.lost == Some(it.id) || it.status != NodeStatus::Active);
+        let may_return = away.filter(|_| !matches!(from.evidence, Evidence::Asserted { .. }));
+        let is_patient: bool = match agent.spec.wants.home.mode() {
+            HomeMode::Loose => {
+                may_return.is_some_and(|node| node.is_shut_down || from.left > self.patient_since)
+            }
+            // Without a list, only the lost node is known to have more than the copies.
+            _ => agent.writes().list.is_some() || may_return.is_some(),
         };
-        let is_away = from.lost == Some(node.id) || node.status != NodeStatus::Active;
-        let is_given_up =
-            agent.takes_any_home || matches!(from.evidence, Evidence::Asserted { .. });
-        is_away
-            && !is_given_up
-            && (node.is_shut_down || from.left > self.patient_since)
-            && self.may_lack_writes(state, agent, from)
+        is_patient && !agent.takes_any_home && self.may_lack_writes(state, agent, from)
     }
 
     /// Returns whether an agent may lack acknowledged writes if it continues with `source`.

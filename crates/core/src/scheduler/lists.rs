@@ -11,7 +11,7 @@
 //! # Guarantees
 //! - An agent whose HOME went back continues with the newer copy, unless acknowledgements may have
 //!   left since. In that case the log names the loss before the HOME replaces the copy.
-//! - No acknowledgement waits for the leader's verdict for longer than [`VERDICT_MAX_MS`].
+//! - Only an agent with a loose HOME stops waiting for the leader's verdict.
 
 use alloc::vec::Vec;
 
@@ -21,13 +21,18 @@ use super::homes::KnownHome;
 pub use crate::commands::cluster::revoke_lease::is_safe_to_fence;
 use crate::{
     commands::{LostHome, NewList, NewerState, SetCopyLists},
-    model::{Agent, Evidence, Node, NodeStatus, Writes},
+    model::{Agent, Evidence, HomeMode, Node, NodeStatus, Writes},
     state::State,
 };
 
-/// Longest time for which an acknowledgement waits because the leader cannot tell yet whether the
-/// agent should continue elsewhere, in milliseconds.
-pub const VERDICT_MAX_MS: u64 = 45_000;
+/// Longest time for which an agent with a loose HOME waits for a verdict, in milliseconds.
+const VERDICT_MAX_MS: u64 = 45_000;
+
+/// Returns whether an acknowledgement may wait any longer while the leader cannot tell whether the
+/// agent should continue elsewhere.
+pub fn may_await_verdict(agent: &Agent, waited_ms: u64) -> bool {
+    agent.spec.wants.home.mode() != HomeMode::Loose || waited_ms < VERDICT_MAX_MS
+}
 
 /// Returns whether a list would rule out the fence of the agent's node.
 pub fn rules_out_fence(agent: &Agent, new: &NewList) -> bool {

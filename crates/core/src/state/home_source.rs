@@ -3,17 +3,24 @@
 //! The leader knows which nodes have copies, and the command names the leader's choice. `apply`
 //! records that choice, so that replicas need not know the copies.
 
-use fleet_types::{AgentId, Generation, NodeId, Timestamp};
+use fleet_types::{AgentClass, AgentId, Generation, NodeId, Timestamp};
 
 use crate::{
     model::{Agent, EventKind, HomeMode, HomeSource, PendingReason, Writes},
-    rules::RULES_OF_DESCENT,
+    rules::{RULES_OF_DESCENT, RULES_OF_HELD_ANSWERS},
     state::{Moment, State},
 };
 
 impl State {
-    /// Records the node that has the HOME of a newly placed agent.
-    pub(crate) fn note_home_source(&mut self, id: &AgentId, source: HomeSource, now: Moment) {
+    /// Records the node that has the HOME of a newly placed agent. That state `is_whole` if the
+    /// leader has compared it with the list, and has named no loss.
+    pub(crate) fn note_home_source(
+        &mut self,
+        id: &AgentId,
+        source: HomeSource,
+        is_whole: bool,
+        now: Moment,
+    ) {
         if self.agent(id).is_none_or(|agent| agent.placement.is_none()) {
             return;
         }
@@ -30,7 +37,10 @@ impl State {
         let former = agent.former.map(|(former, _)| former);
         if let Some(former) = former.filter(|_| source.behind_ms > 0) {
             let (copy, behind_ms) = (source.node, source.behind_ms);
-            let what = EventKind::HomeCopyUsed { copy, former, behind_ms };
+            // Other classes may have acknowledged without a leader.
+            let is_whole =
+                is_whole && agent.spec.class == AgentClass::Strict && agent.writes().list.is_some();
+            let what = EventKind::HomeCopyUsed { copy, former, behind_ms, is_whole };
             self.record_event(now, Some(node), Some(id.clone()), what);
         }
     }
@@ -42,10 +52,11 @@ impl State {
         rules: u32,
         id: &AgentId,
         source: Option<HomeSource>,
+        is_loss: bool,
         now: Moment,
     ) {
         let Some(source) = source else { return self.note_without_home(rules, id, now) };
-        self.note_home_source(id, source, now);
+        self.note_home_source(id, source, rules >= RULES_OF_HELD_ANSWERS && !is_loss, now);
         let heir = self.agent(id).filter(|it| it.former.is_none() && source.behind_ms > 0);
         let node = heir.and_then(|agent| Some(agent.placement.as_ref()?.node));
         if rules >= RULES_OF_DESCENT && node.is_some() {
@@ -54,6 +65,7 @@ impl State {
                 copy: source.node,
                 former: NodeId(0),
                 behind_ms: source.behind_ms,
+                is_whole: false,
             };
             self.record_event(now, node, Some(id.clone()), what);
         }

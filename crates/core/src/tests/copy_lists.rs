@@ -31,6 +31,13 @@ fn has_loss(state: &State) -> bool {
     state.agent(&id()).unwrap().writes().loss.is_some()
 }
 
+fn is_told_whole(state: &State) -> bool {
+    state
+        .events()
+        .values()
+        .any(|it| matches!(it.what, EventKind::HomeCopyUsed { is_whole: true, .. }))
+}
+
 /// Returns three nodes with an agent on the first one, whose list has the third one.
 fn with_list() -> (State, Vec<NodeId>) {
     let (mut state, nodes) = with_agent(follow());
@@ -46,14 +53,34 @@ fn the_highest_number_wins_and_a_listed_copy_of_any_allowed_age_is_no_loss() {
 }
 
 #[test]
-fn a_copy_that_is_not_listed_means_a_wait_and_then_a_loss_however_young_it_looks() {
+fn only_a_loose_agent_goes_on_by_itself_with_a_copy_that_is_not_listed() {
+    for mode in [HomeMode::Follow, HomeMode::Loose] {
+        let (mut state, nodes) = with_agent(HomePolicy { mode: Some(mode), age_max_s: 0 });
+        assert!(list(&mut state, nodes[0], 5, &[nodes[2]]));
+        let former_keeper = homes(vec![numbered(nodes[1], 3, 1)]);
+        lose(&mut state, &former_keeper);
+        assert_eq!(placed(&state), None);
+        let later = Homes { patient_since: state.agent(&id()).unwrap().left, ..former_keeper };
+        place(&mut state, &later);
+        if mode == HomeMode::Follow {
+            assert_eq!(placed(&state), None);
+            assert!(commit(&mut state, Operation::AcceptHome(AcceptHome { agent: id() })));
+            place(&mut state, &later);
+        }
+        assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[1], None)), true));
+        assert!(!is_told_whole(&state));
+    }
+}
+
+#[test]
+fn an_old_report_of_the_listed_keeper_vouches_for_no_other_copy() {
     let (mut state, nodes) = with_list();
-    let former_keeper = homes(vec![numbered(nodes[1], 3, 1)]);
-    lose(&mut state, &former_keeper);
+    let reports = homes(vec![numbered(nodes[1], 13, 1), numbered(nodes[2], 12, 1)]);
+    lose(&mut state, &Homes { unheard: vec![nodes[2]], ..reports.clone() });
     assert_eq!(placed(&state), None);
-    let left = state.agent(&id()).unwrap().left;
-    place(&mut state, &Homes { patient_since: left, ..former_keeper });
-    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[1], None)), true));
+    place(&mut state, &reports);
+    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[1], None)), false));
+    assert!(is_told_whole(&state));
 }
 
 #[test]

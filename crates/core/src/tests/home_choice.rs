@@ -105,7 +105,12 @@ fn after_a_loss_the_agent_goes_to_its_newest_copy() {
     lose(&mut state, &homes(vec![own, copy(nodes[1], 1, 9_000), copy(nodes[2], 1, 3_000)]));
     assert_eq!(placed(&state), Some((nodes[2], None)));
     assert!(state.agent(&id()).unwrap().placement.as_ref().unwrap().expects_home);
-    let what = EventKind::HomeCopyUsed { copy: nodes[2], former: nodes[0], behind_ms: 3_000 };
+    let what = EventKind::HomeCopyUsed {
+        copy: nodes[2],
+        former: nodes[0],
+        behind_ms: 3_000,
+        is_whole: true,
+    };
     assert!(state.events().values().any(|event| event.what == what));
 }
 

@@ -5,12 +5,9 @@
 
 use std::{
     collections::BTreeMap,
-    fs::File,
-    io,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use fleet_proto::host::{
@@ -19,12 +16,13 @@ use fleet_proto::host::{
     attempt_service_server::AttemptService,
 };
 use fleet_types::{AgentId, TaskId};
-use tokio::{sync::watch, task::spawn_blocking, time::timeout};
+use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::delivery::Delivery;
+use super::{CopyBarrier, delivery::Delivery};
 use crate::{
+    homes::{arrival::follows, demands::Outcome},
     host::Host,
     node::{
         task_files::{TaskFiles, TaskFolder},
@@ -49,8 +47,6 @@ pub struct Attempts {
     logs: Arc<TaskLogs>,
     files: TaskFiles,
     slots: Mutex<BTreeMap<AgentId, Slot>>,
-    /// Time at which the latest successful sync of each file system began.
-    synced: Arc<tokio::sync::Mutex<BTreeMap<u64, Instant>>>,
 }
 
 fn parse_agent(name: &str) -> Result<AgentId, Status> {
@@ -64,31 +60,7 @@ fn unavailable(why: impl ToString) -> Status {
 impl Attempts {
     /// Serves the agents of `host`, and keeps their output below `data_dir`.
     pub fn new(host: Host, data_dir: &Path, files: TaskFiles) -> Self {
-        Self {
-            host,
-            logs: TaskLogs::open(data_dir),
-            files,
-            slots: Mutex::default(),
-            synced: Arc::default(),
-        }
-    }
-
-    /// Syncs the file system of a HOME. Calls that wait together share one sync, because many syncs
-    /// at a time would delay the writes on which the node's lease depends.
-    async fn sync(&self, home: PathBuf) -> Result<(), Status> {
-        let asked = Instant::now();
-        let mut synced = self.synced.clone().lock_owned().await;
-        let sync = move || -> io::Result<()> {
-            let home = File::open(home)?;
-            let device = home.metadata()?.dev();
-            if synced.get(&device).is_none_or(|began| *began < asked) {
-                let began = Instant::now();
-                rustix::fs::syncfs(home)?;
-                synced.insert(device, began);
-            }
-            Ok(())
-        };
-        spawn_blocking(sync).await.map_err(unavailable)?.map_err(unavailable)
+        Self { host, logs: TaskLogs::open(data_dir), files, slots: Mutex::default() }
     }
 
     /// Returns the attempt that a request names, and begins the attempt if it is new.
@@ -159,9 +131,16 @@ impl AttemptService for Attempts {
                 return Err(unavailable("this node keeps no copy of the HOME"));
             }
         } else {
-            // Without this step, a node that returns after a power cut would have less than its
-            // copy.
-            self.sync(homes.of(&id).home().to_owned()).await?;
+            let lost = || unavailable("this node has lost the agent");
+            let assignment = self.host.assigned(&id).filter(|it| it.generation == generation);
+            let assignment = assignment.ok_or_else(lost)?;
+            // The success of a task is an acknowledgement, for which the list must account.
+            if CopyBarrier::new(&self.host, &id, &assignment).pass().await == Outcome::Lost {
+                return Err(lost());
+            }
+            if !follows(&assignment) {
+                homes.sync_home(&id).await.map_err(unavailable)?;
+            }
         }
         Ok(Response::new(SecureHomeResponse {}))
     }

@@ -114,7 +114,7 @@ impl Ending {
         if let Some(barrier) = self.barrier.filter(|_| reply.is_ok())
             && barrier.pass().await == Outcome::Lost
         {
-            reply = Err(Unanswered::Lost("its node lost its lease".into()));
+            reply = Err(Unanswered::Lost("its node lost its lease or its disk".into()));
         }
         let repeat: &str =
             if self.is_repeatable { "asks for the same reply again" } else { "starts a new turn" };

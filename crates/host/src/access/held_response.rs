@@ -12,14 +12,13 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
-    time::Instant,
+    time::{Instant, timeout},
 };
 use tokio_util::{
     bytes::Bytes,
     io::{InspectWriter, ReaderStream, StreamReader},
 };
 
-use super::acknowledgement::COPY_WAIT_MAX;
 use crate::homes::demands::Outcome;
 
 pub(super) type FromAgent = Box<dyn AsyncRead + Send + Unpin>;
@@ -27,7 +26,10 @@ pub(super) type ToAgent = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Beginning of a response up to the first digit of its status.
 const STATUS_BYTES: usize = "HTTP/1.1 2".len();
-/// Header of a response without a copy. The leader keeps a stored request until the copy exists.
+/// Takes the place of a response whose copy is too late for its sender.
+const REFUSAL: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 5\r\nContent-Length: 0\r\n\r\n";
+/// Header of a response without a copy.
 const UNCOPIED: &[u8] = b"Fleet-Copied: false\r\n";
 /// Bytes of a request in which the host looks for the headers of known senders.
 const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -35,8 +37,12 @@ const HEAD_BYTES_MAX: usize = 8 << 10;
 const PART_BYTES: usize = 64 << 10;
 /// Timeout that the host assumes for an unknown sender, in seconds. GitHub has this timeout.
 const USUAL_TIMEOUT_S: u64 = 10;
+/// Timeout of the listener, which bounds the wait of a sender that has more patience.
+const LONGEST_TIMEOUT_S: u64 = 110;
 /// Headers that identify senders with another timeout, and that timeout in seconds.
-const TIMEOUTS_S: [(&str, u64); 6] = [
+const TIMEOUTS_S: [(&str, u64); 7] = [
+    // The cluster's queue sends this header before those of the first sender.
+    ("fleet-stored", LONGEST_TIMEOUT_S),
     ("x-line-signature", 2),
     ("x-slack-signature", 3),
     // Discord signs its interactions with this header.
@@ -55,10 +61,10 @@ fn limit(request: &[u8], elapsed: Duration) -> Duration {
     let timeout: Duration = Duration::from_secs(known.map_or(USUAL_TIMEOUT_S, |it| it.1));
     if elapsed >= timeout {
         // A sender that is still there has a longer timeout than the host assumed.
-        return COPY_WAIT_MAX;
+        return Duration::from_secs(LONGEST_TIMEOUT_S).saturating_sub(elapsed).max(timeout);
     }
     // A sixth of the timeout remains for the network.
-    (timeout * 5 / 6).saturating_sub(elapsed).clamp(timeout / 12, COPY_WAIT_MAX)
+    (timeout * 5 / 6).saturating_sub(elapsed).max(timeout / 12)
 }
 
 /// Reads a response up to its final status, which may follow interim responses such as 102.
@@ -85,7 +91,8 @@ async fn read_status(from_agent: &mut FromAgent) -> io::Result<(Vec<u8>, bool)> 
     }
 }
 
-/// Wraps a connection, so that a response waits for `copy` unless its status is 4xx or 5xx.
+/// Wraps a connection, so that a response waits for `copy` unless its status is 4xx or 5xx. A
+/// sender that cannot wait so long gets 503.
 pub(super) fn hold<F: Future<Output = Outcome> + Send>(
     mut from_agent: FromAgent,
     to_agent: ToAgent,
@@ -103,7 +110,11 @@ pub(super) fn hold<F: Future<Output = Outcome> + Send>(
         if !is_refusal {
             let wait: Duration =
                 limit(&request.lock().expect("no holder panics"), opened.elapsed());
-            match (copy(wait).await, start.iter().position(|byte| *byte == b'\n')) {
+            // An agent that needs no copy gets a moment to sync its own disk after the wait.
+            let Ok(outcome) = timeout(wait + wait / 10, copy(wait)).await else {
+                return Ok(stream::iter([Ok(Bytes::from_static(REFUSAL))]).boxed());
+            };
+            match (outcome, start.iter().position(|byte| *byte == b'\n')) {
                 (Outcome::Lost, _) => return Err(io::Error::other("the node has lost the agent")),
                 (Outcome::Uncopied, Some(end)) => {
                     start = [&start[..=end], UNCOPIED, &start[end + 1..]].concat();
@@ -112,7 +123,7 @@ pub(super) fn hold<F: Future<Output = Outcome> + Send>(
             }
         }
         let rest: ReaderStream<FromAgent> = ReaderStream::with_capacity(from_agent, PART_BYTES);
-        Ok(stream::iter([Ok::<Bytes, io::Error>(start.into())]).chain(rest))
+        Ok(stream::iter([Ok::<Bytes, io::Error>(start.into())]).chain(rest).boxed())
     };
     let response: FromAgent =
         Box::new(StreamReader::new(stream::once(released).try_flatten().boxed()));
@@ -129,9 +140,17 @@ mod tests {
 
     /// Returns the bytes that Slack receives if the copy takes as long as it may, and the wait.
     async fn received(response: &'static str, outcome: Outcome) -> (String, u128) {
+        received_after(1, response, outcome).await
+    }
+
+    async fn received_after(
+        limits: u32,
+        response: &'static str,
+        outcome: Outcome,
+    ) -> (String, u128) {
         let (first, rest) = response.as_bytes().split_at(3);
-        let copy = move |limit| async move {
-            tokio::time::sleep(limit).await;
+        let copy = move |limit: Duration| async move {
+            tokio::time::sleep(limit * limits).await;
             outcome
         };
         let from_agent = Box::new(AsyncReadExt::chain(first, rest));
@@ -157,11 +176,19 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_sender_that_cannot_wait_for_the_copy_is_refused_in_time() {
+        let (bytes, waited_ms) =
+            received_after(9, "HTTP/1.1 200 OK\r\n\r\nok", Outcome::Copied).await;
+        assert_eq!((bytes.as_bytes(), waited_ms), (REFUSAL, 2_750));
+    }
+
     #[test]
     fn the_limit_suits_the_sender() {
         let ms = |text: &str, ms| limit(text.as_bytes(), Duration::from_millis(ms)).as_millis();
-        assert_eq!([1_000, 2_600, 4_000].map(|it| ms(SLACK, it)), [1_500, 250, 10_000]);
+        assert_eq!([1_000, 2_600, 4_000].map(|it| ms(SLACK, it)), [1_500, 250, 106_000]);
+        assert_eq!(ms(&SLACK.replace("X-", "fleet-stored: 1\r\nX-"), 0), 91_666);
         assert_eq!(ms("POST /in HTTP/1.1\r\n\r\nx-slack-signature: in the body", 0), 8_333);
-        assert_eq!(ms("POST / HTTP/1.1\r\nx-telegram-bot-api-secret-token: s", 9_000), 10_000);
+        assert_eq!(ms("POST / HTTP/1.1\r\nx-telegram-bot-api-secret-token: s", 9_000), 41_000);
     }
 }

@@ -117,7 +117,7 @@ impl Dialog {
     async fn await_copy(&self) -> Result<(), Status> {
         let Target { id, assignment, .. } = &self.target;
         if CopyBarrier::new(&self.host, id, assignment).pass().await == Outcome::Lost {
-            return Err(self.lost("its node lost its lease"));
+            return Err(self.lost("its node lost its lease or its disk"));
         }
         Ok(())
     }

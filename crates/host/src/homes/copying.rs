@@ -259,6 +259,7 @@ impl NodeHomes {
                 // The leader chooses a copy by its label, so a new rank has to be there first.
                 if label.is_some() {
                     self.note_synced(remote.agent, began);
+                    self.note_number(remote.agent, &end);
                     on_safe(&end);
                 }
             })?;

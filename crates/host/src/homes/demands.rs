@@ -18,7 +18,7 @@ use std::{
 
 use fleet_mutants::{Mutant, planted};
 use fleet_proto::{convert::host::parse_agent, host::Keepers, v1::UncopiedAnswers};
-use fleet_supervision::acknowledgements::{Acknowledgements, Release};
+use fleet_supervision::acknowledgements::{Acknowledgements, Need, Release};
 use fleet_types::{AgentId, NodeId};
 use futures::future::BoxFuture;
 use tokio::{
@@ -29,8 +29,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::lease::renewal::Grant;
 
-/// Pause between two looks at the lease and the timeout while an acknowledgement waits.
+/// Pause between two looks at the lease and the timeout while an acknowledgement waits. It grows to
+/// the second value, because a hanging keeper can hold thousands of them.
 const LOOK: Duration = Duration::from_millis(50);
+const LOOK_MAX: Duration = Duration::from_millis(250);
 /// Pause after a failed call to a keeper. The pause doubles up to the second value.
 const RETRY_MIN: Duration = Duration::from_millis(25);
 const RETRY_MAX: Duration = Duration::from_millis(500);
@@ -45,7 +47,7 @@ pub(crate) type Ask =
     Box<dyn Fn(&KeeperAddress, &Run, bool) -> BoxFuture<'static, bool> + Send + Sync>;
 /// Returns whether a keeper that has the round with this serial number has all that the agent wrote
 /// before the call.
-pub(crate) type Look = Arc<dyn Fn(NodeId, u64) -> BoxFuture<'static, bool> + Send + Sync>;
+pub type Look = Arc<dyn Fn(NodeId, u64) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The end of a wait for a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +56,7 @@ pub enum Outcome {
     Copied,
     /// No keeper has the files, but the acknowledgement may leave.
     Uncopied,
-    /// The node has lost the agent, so the acknowledgement must not leave.
+    /// The node has lost the agent or cannot sync its disk, so the acknowledgement must not leave.
     Lost,
 }
 
@@ -74,11 +76,6 @@ struct Demand {
     /// The keepers that a task asks for rounds, each with the means to end that task.
     asked: BTreeMap<KeeperAddress, DropGuard>,
     exceptions: Option<Exceptions>,
-    /// For each call to a keeper, the first moment after the call began at which a round for that
-    /// keeper read HOME. The keeper answers only when it has that moment or a later one.
-    moments: BTreeMap<NodeId, Option<Moment>>,
-    /// For each keeper, the serial number of a round whose state or a later one is on its disk.
-    safe_rounds: BTreeMap<NodeId, u64>,
     /// The look of the latest request that had one. It serves all tasks, because a task lasts for
     /// as long as requests overlap.
     look: Option<Look>,
@@ -92,20 +89,11 @@ impl Demand {
     }
 }
 
-/// A moment up to which a round has all writes.
-#[derive(Clone, Copy)]
-struct Moment {
-    /// Serial number of the round.
-    round: u64,
-    /// Number of the requests until then.
-    request: u64,
-}
-
 struct Tables {
     demands: BTreeMap<Run, Demand>,
     /// The keepers that the leader has named.
     keepers: BTreeMap<AgentId, Vec<KeeperAddress>>,
-    /// True if an agent without a keeper will soon get one.
+    /// True if another node is up.
     are_keepers_available: bool,
     /// Time of the leader's latest call about HOMEs.
     called: Instant,
@@ -208,7 +196,6 @@ impl Demands {
             demand.acknowledgements.set_keepers(named.iter().map(|it| it.0), keepers.are_available);
             // A call to a dead keeper may hang for long after another node has taken its place.
             demand.asked.retain(|keeper, _| named.contains(keeper));
-            demand.safe_rounds.retain(|keeper, _| named.iter().any(|it| it.0 == *keeper));
             self.ask_keepers(run, demand, named);
         }
         tables.keepers = by_agent;
@@ -264,25 +251,23 @@ impl Demands {
         self.tables().demands.get(run).is_some_and(|it| it.acknowledgements.is_untold())
     }
 
-    /// Notes that the round with this serial number will send `reader` all writes until now. So the
-    /// requests that were made while the call to the keeper was under way need no further round.
+    /// See [`Acknowledgements::note_moment`].
     pub(crate) fn note_moment(&self, run: &Run, reader: NodeId, round: u64) {
-        let tables: &mut Tables = &mut self.tables();
-        let Some(demand) = tables.demands.get_mut(run) else { return };
-        if let Some(moment @ None) = demand.moments.get_mut(&reader) {
-            *moment = Some(Moment { round, request: demand.acknowledgements.begin_round() });
+        if let Some(demand) = self.tables().demands.get_mut(run) {
+            demand.acknowledgements.note_moment(reader, round);
         }
     }
 
-    /// Notes the serial number of a round that a keeper has on its disk; none if the keeper may
-    /// have lost its copy.
+    /// See [`Acknowledgements::note_safe_round`].
     pub(crate) fn note_safe_round(&self, run: &Run, keeper: NodeId, round: Option<u64>) {
-        let tables: &mut Tables = &mut self.tables();
-        let Some(demand) = tables.demands.get_mut(run) else { return };
-        match round {
-            Some(round) => demand.safe_rounds.insert(keeper, round),
-            None => demand.safe_rounds.remove(&keeper),
-        };
+        if let Some(demand) = self.tables().demands.get_mut(run) {
+            demand.acknowledgements.note_safe_round(keeper, round);
+        }
+    }
+
+    /// Returns for how long the node has held the acknowledgements of an agent, in milliseconds.
+    pub fn held_ms(&self, run: &Run) -> u64 {
+        self.tables().demands.get(run).map_or(0, |it| it.acknowledgements.held_ms(self.now_ms()))
     }
 
     /// Returns the acknowledgements of an agent that have left without a copy.
@@ -344,7 +329,7 @@ impl Demands {
                 let tables: &mut Tables = &mut self.tables();
                 let demand: &mut Demand = tables.demands.get_mut(&run)?;
                 let safe_round: Option<u64> =
-                    demand.safe_rounds.get(&keeper.0).copied().filter(|_| !demand.is_erasing());
+                    demand.acknowledgements.safe_round(keeper.0).filter(|_| !demand.is_erasing());
                 (demand.acknowledgements.begin_round(), demand.look.clone().zip(safe_round))
             };
             let lacks_nothing: bool = match check {
@@ -367,15 +352,14 @@ impl Demands {
         }
     }
 
-    /// Calls a keeper until it confirms a round. Returns the requests that the round is known to
-    /// cover; 0 if it covers only those before the call.
+    /// Calls a keeper until it confirms a round. Returns [`Acknowledgements::end_call`].
     async fn call_keeper(&self, run: &Run, keeper: &KeeperAddress) -> Option<u64> {
         let mut retry: Duration = RETRY_MIN;
         loop {
             let must_apply: bool = {
                 let tables: &mut Tables = &mut self.tables();
                 let demand: &mut Demand = tables.demands.get_mut(run)?;
-                demand.moments.insert(keeper.0, None);
+                demand.acknowledgements.begin_call(keeper.0);
                 demand.is_erasing()
             };
             if (self.ask)(keeper, run, must_apply).await {
@@ -384,63 +368,50 @@ impl Demands {
             sleep(retry).await;
             retry = RETRY_MAX.min(retry * 2);
         }
-        let tables: &mut Tables = &mut self.tables();
-        let demand: &mut Demand = tables.demands.get_mut(run)?;
-        let moment: Option<Moment> = demand.moments.remove(&keeper.0).flatten();
-        demand.safe_rounds.extend(moment.map(|it| (keeper.0, it.round)));
-        Some(moment.map_or(0, |it| it.request))
+        Some(self.tables().demands.get_mut(run)?.acknowledgements.end_call(keeper.0))
     }
 
-    /// Waits until the listed keepers have all that the agent has written. After `limit`, waits
-    /// only until the log no longer lists them, and not at all if the agent `outlasts_leader`.
+    /// Waits until the listed keepers have all that the agent has written. Calls no keeper whose
+    /// copy passes the `look`.
     ///
-    /// `is_here` says whether this node still has the agent and its lease.
+    /// `need` says what the agent waits for after `limit`; none if this node has lost the agent or
+    /// its lease.
     pub async fn copy_now(
         self: &Arc<Self>,
         run: &Run,
         limit: Duration,
-        outlasts_leader: bool,
-        is_here: impl Fn() -> bool,
-    ) -> Outcome {
-        self.copy_if_changed(run, limit, outlasts_leader, None, is_here).await
-    }
-
-    /// Like [`Demands::copy_now`], but calls no keeper whose copy passes the `look`.
-    pub(crate) async fn copy_if_changed(
-        self: &Arc<Self>,
-        run: &Run,
-        limit: Duration,
-        outlasts_leader: bool,
         look: Option<Look>,
-        is_here: impl Fn() -> bool,
+        need: impl Fn() -> Option<Need>,
     ) -> Outcome {
+        let began: Instant = Instant::now();
         let (request, progress) = self.add_request(run, |demand| {
             demand.look = look.or(demand.look.take());
-            let request =
-                demand.acknowledgements.request(self.now_ms(), millis(limit), outlasts_leader);
+            let request = demand.acknowledgements.request(self.now_ms(), millis(limit));
             (request, demand.progress.subscribe())
         });
         let mut waiter = Waiter { demands: self, run, request, progress };
         loop {
-            if let Some(outcome) = self.release(&waiter, is_here()) {
+            if let Some(outcome) = self.release(&waiter, need()) {
                 return outcome;
             }
             // The time alone may release the acknowledgement, too.
-            let _ = timeout(LOOK, waiter.progress.changed()).await;
+            let pause: Duration = (began.elapsed() / 40).clamp(LOOK, LOOK_MAX);
+            let _ = timeout(pause, waiter.progress.changed()).await;
         }
     }
 
-    fn release(&self, waiter: &Waiter<'_>, is_here: bool) -> Option<Outcome> {
+    fn release(&self, waiter: &Waiter<'_>, need: Option<Need>) -> Option<Outcome> {
         let tables: &mut Tables = &mut self.tables();
         let Some(demand) = waiter.demand(tables) else { return Some(Outcome::Lost) };
+        demand.acknowledgements.set_need(need.unwrap_or_default());
         let release = demand.acknowledgements.release(waiter.request, self.now_ms());
         self.announce_list(demand);
         let cause: &str = match release {
             Some(Release::Copied) => return Some(Outcome::Copied),
-            _ if !is_here => return Some(Outcome::Lost),
+            _ if need.is_none() => return Some(Outcome::Lost),
             None => return None,
             Some(Release::Late) => "the keeper did not confirm the copy in time",
-            Some(Release::WithoutKeeper) => "no other node could keep a current copy",
+            Some(Release::WithoutKeeper) => "no other node was up",
         };
         let count: u64 = demand.exceptions.as_ref().map_or(0, |it| it.count) + 1;
         demand.exceptions = Some(Exceptions { count, latest: Instant::now(), cause });

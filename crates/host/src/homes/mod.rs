@@ -33,6 +33,7 @@ pub(crate) mod keeping;
 mod last_use;
 pub(crate) mod marks;
 mod numbers;
+mod own_disk;
 pub(crate) mod pacing;
 mod peers;
 mod purging;

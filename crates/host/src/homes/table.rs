@@ -54,6 +54,7 @@ pub(crate) struct NodeHomes {
     peers: Arc<Peers>,
     pub(crate) demands: Arc<Demands>,
     pub(super) untold: UntoldFile,
+    pub(super) syncs: super::own_disk::Syncs,
     pub(crate) numbers: Numbers,
     pub(super) abandoned: AbandonedHomes,
     /// Identifies this boot of this node.
@@ -150,6 +151,7 @@ impl NodeHomes {
         let (untold, untold_runs) = UntoldFile::open(data_dir.join("untold-answers"));
         let homes = Self {
             untold,
+            syncs: Arc::default(),
             numbers: Numbers::default(),
             abandoned: AbandonedHomes::default(),
             store,
@@ -265,6 +267,15 @@ impl NodeHomes {
         }
     }
 
+    /// Notes the number of a round that is safe in its journal, for the next report.
+    pub(super) fn note_number(&self, agent: &AgentId, end: &fleet_proto::home::SyncEnd) {
+        let mut known = self.known.lock().expect("no holder panics");
+        if let Some(Copied { label, .. }) = known.get_mut(agent).and_then(|it| it.copy.as_mut()) {
+            (label.epoch, label.round) = (end.epoch, end.round);
+            label.acknowledged = (end.acknowledged_epoch, end.acknowledged_round);
+        }
+    }
+
     /// Records on disk that a copy is still equal to its HOME. This blocks.
     ///
     /// Most calls write nothing, because a restarted daemon may take a copy for somewhat older than
@@ -361,6 +372,7 @@ impl NodeHomes {
                     is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),
+                    held_ms: self.demands.held_ms(&(agent.clone(), generation)),
                     ..self.numbers.report(agent, generation)
                 });
             }

@@ -25,7 +25,8 @@ impl HttpApi {
                 OF_AGENT_MAX,
             )
             .map_err(|refusal| Refusal::unavailable(&refusal.why))?;
-        let lost = || Refusal::unavailable("the lease of the agent has ended: acknowledge nothing");
+        let lost =
+            || Refusal::unavailable("the node lost its lease or its disk: acknowledge nothing");
         let is_copied: bool = holder.copied.await.ok_or_else(lost)?;
         Ok(json_response(StatusCode::OK, &json!({"copied": is_copied})))
     }

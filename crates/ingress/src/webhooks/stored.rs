@@ -2,7 +2,7 @@
 //!
 //! A request goes straight to an agent that is present and has an empty queue, so that the sender
 //! gets the agent's own answer. Every other request joins the queue, and so does one that the
-//! agent has failed, or has accepted without a copy of its HOME.
+//! agent has failed, or whose copy is too late for the sender.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -31,8 +31,8 @@ use super::exchange::{
 };
 use crate::backend::{Backend, Connection};
 
-/// The header of a response that has left the agent's node before a keeper had the HOME.
-const UNCOPIED: &str = "fleet-copied";
+/// The header that tells the agent's node that no sender with a deadline waits for a request.
+const STORED: &str = "fleet-stored";
 /// Longest time to connect to an agent before its request is stored instead.
 const OPENING_MAX: Duration = Duration::from_secs(1);
 /// Least time for storing a request that the agent has left unanswered.
@@ -99,16 +99,16 @@ pub(super) fn storable(head: &Parts, body: &[u8]) -> Option<HttpRequest> {
         target: head.uri.to_string(),
         headers: headers.collect(),
         body: body.to_vec(),
-        accepted_by_generation: None,
     };
     (request.encoded_len() <= WEBHOOK_BYTES_MAX).then_some(request)
 }
 
 async fn send(
     connection: Box<dyn Connection>,
+    head: Builder,
     stored: &HttpRequest,
 ) -> Result<Response<Body>, Error> {
-    let mut head: Builder = Request::builder().method(&*stored.method).uri(&stored.target);
+    let mut head: Builder = head.method(&*stored.method).uri(&stored.target);
     for header in &stored.headers {
         head = head.header(&header.name, &*header.value);
     }
@@ -117,17 +117,13 @@ async fn send(
 }
 
 /// Sends a stored request to its agent, and returns the status of the answer; none without answer.
-///
-/// The flag is false if the agent's node has released the response without a copy of the HOME.
-pub async fn deliver(
-    connection: Box<dyn Connection>,
-    request: &HttpRequest,
-) -> Option<(u16, bool)> {
-    let mut response: Response<Body> = send(connection, request).await.ok()?;
+pub async fn deliver(connection: Box<dyn Connection>, request: &HttpRequest) -> Option<u16> {
+    let head: Builder = Request::builder().header(STORED, "true");
+    let mut response: Response<Body> = send(connection, head, request).await.ok()?;
     // Some servers cancel their work when the caller hangs up before the end of the answer.
     let draining = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
     let _ = timeout(DRAINING_MAX, draining).await;
-    Some((response.status().as_u16(), !response.headers().contains_key(UNCOPIED)))
+    Some(response.status().as_u16())
 }
 
 fn is_flood(refusal: &Status) -> bool {
@@ -157,7 +153,7 @@ impl Arrival {
     async fn try_agent(&self) -> Option<Response<Body>> {
         let opening = timeout(OPENING_MAX, self.backend.open_public(&self.id, &self.path));
         let response: Response<Body> = match opening.await.ok()? {
-            Ok(connection) => send(connection, &self.request).await.ok()?,
+            Ok(connection) => send(connection, Request::builder(), &self.request).await.ok()?,
             Err(refusal) => return (reason(&refusal)? == "PATH_NOT_PUBLIC").then(nothing_here),
         };
         // The queue repeats a request after these statuses, and the sender may not.
@@ -165,22 +161,9 @@ impl Arrival {
         (!must_repeat).then_some(response)
     }
 
-    async fn store(&self, request: HttpRequest) -> Result<Result<(), Status>, Elapsed> {
+    async fn store(&self) -> Result<Result<(), Status>, Elapsed> {
         let end: Instant = (self.began + WAIT_MAX).max(Instant::now() + STORING_MIN);
-        // A request that the agent has accepted is no flood, and must not lose its protection.
-        let sender = self.sender.filter(|_| request.accepted_by_generation.is_none());
-        timeout_at(end, self.inbox.store(&self.id, request, sender)).await
-    }
-
-    /// Stores an accepted request that only the agent's node has, until a keeper has it, too.
-    /// Returns false if the loss of that node would lose the request.
-    async fn keep_until_copied(&self) -> bool {
-        let accepted_by_generation: Option<u64> = self.check.copied_generation;
-        if accepted_by_generation.is_none() {
-            return true;
-        }
-        let request = HttpRequest { accepted_by_generation, ..self.request.clone() };
-        matches!(self.store(request).await, Ok(Ok(())))
+        timeout_at(end, self.inbox.store(&self.id, self.request.clone(), self.sender)).await
     }
 
     /// Passes the request on or stores it, and returns the answer for the sender.
@@ -188,11 +171,6 @@ impl Arrival {
         if !self.check.must_queue
             && let Some(response) = self.try_agent().await
         {
-            if response.headers().contains_key(UNCOPIED) && !self.keep_until_copied().await {
-                let why: &str = "neither a keeper nor the queue has taken an accepted request";
-                self.inbox.note(&self.id, Verdict::Refused(why.into()));
-                return away();
-            }
             if let Some(verdict) = Verdict::of(response.status(), self.check) {
                 self.inbox.note(&self.id, verdict);
             }
@@ -201,7 +179,7 @@ impl Arrival {
             }
             return for_sender(response);
         }
-        let why: String = match self.store(self.request.clone()).await {
+        let why: String = match self.store().await {
             Ok(Ok(())) => {
                 self.inbox.note(&self.id, Verdict::Accepted { was_failing: self.check.is_failing });
                 // Meta repeats a request until it gets exactly 200.

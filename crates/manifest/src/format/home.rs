@@ -30,8 +30,9 @@ fn parse(mode: &str) -> Result<Mode, String> {
     match mode {
         "follow" => Ok(Mode::Follow),
         "exact" => Ok(Mode::Exact),
+        "loose" => Ok(Mode::Loose),
         "local" => Ok(Mode::Local),
-        _ => Err(format!("{mode:?} is no rule for a HOME: use follow, exact or local")),
+        _ => Err(format!("{mode:?} is no rule for a HOME: use follow, exact, loose or local")),
     }
 }
 
@@ -41,7 +42,7 @@ impl<'de> Visitor<'de> for Either {
     type Value = Option<HomePolicy>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("follow, exact, local, or a map with mode and copy_age_max")
+        f.write_str("follow, exact, loose, local, or a map with mode and copy_age_max")
     }
 
     fn visit_str<E: Error>(self, mode: &str) -> Result<Self::Value, E> {

@@ -100,6 +100,7 @@ pub(super) fn home_policy(policy: HomePolicy) -> Option<v1::HomePolicy> {
         Some(HomeMode::Follow) => Mode::Follow,
         Some(HomeMode::Exact) => Mode::Exact,
         Some(HomeMode::Local) => Mode::Local,
+        Some(HomeMode::Loose) => Mode::Loose,
     };
     let message = v1::HomePolicy { mode: mode.into(), copy_age_max_seconds: policy.age_max_s };
     (policy != HomePolicy::default()).then_some(message)
@@ -113,8 +114,9 @@ fn parse_home_policy(field: &str, policy: v1::HomePolicy) -> Result<HomePolicy, 
         Ok(Mode::Follow) => Some(HomeMode::Follow),
         Ok(Mode::Exact) => Some(HomeMode::Exact),
         Ok(Mode::Local) => Some(HomeMode::Local),
+        Ok(Mode::Loose) => Some(HomeMode::Loose),
         Err(_) => {
-            let (field, why) = (format!("{field}.mode"), "use FOLLOW, EXACT or LOCAL");
+            let (field, why) = (format!("{field}.mode"), "use FOLLOW, EXACT, LOOSE or LOCAL");
             return Err(invalid_field("HOME_MODE_INVALID", &field, &mode.to_string(), why));
         }
     };
@@ -397,7 +399,7 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
             let why = "the agent could not go there, or no node has that HOME or a copy any more";
             ("HOME_LEFT_BEHIND", format!("starts without its earlier HOME of {home}: {why}"))
         }
-        EventKind::HomeCopyUsed { copy, former, behind_ms } => {
+        EventKind::HomeCopyUsed { copy, former, behind_ms, is_whole } => {
             let lost = match former.0 {
                 0 => "its last HOME".to_owned(),
                 _ => format!("the HOME on {}", node_name(state, *former)),
@@ -408,9 +410,11 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
                 false => format!("up to {}", seconds(*behind_ms)),
             };
             let copy = node_name(state, *copy);
-            let text = format!(
-                "continues with the copy of its HOME on {copy}; {lost} may be {behind} newer"
-            );
+            let lacks = match is_whole {
+                true => "no acknowledged write is missing".to_owned(),
+                false => format!("{lost} may be {behind} newer"),
+            };
+            let text = format!("continues with the copy of its HOME on {copy}; {lacks}");
             ("HOME_COPY_USED", text)
         }
         EventKind::HomeLost => {

@@ -1294,7 +1294,7 @@ pub struct Keepers {
     /// The keepers that can update a copy on demand.
     #[prost(message, repeated, tag = "1")]
     pub nodes: ::prost::alloc::vec::Vec<Keeper>,
-    /// True if an agent without a keeper will soon get one.
+    /// True if another node is up, so that acknowledgements wait for a keeper.
     #[prost(bool, tag = "2")]
     pub are_available: bool,
 }
@@ -1546,6 +1546,9 @@ pub struct HomeReport {
     pub uncopied_answers: ::core::option::Option<
         super::super::super::v1::UncopiedAnswers,
     >,
+    /// Time for which the node has held acknowledgements of this HOME back, in milliseconds.
+    #[prost(uint64, tag = "61")]
+    pub held_ms: u64,
     /// Uid of the agent in an earlier cluster that made this HOME or copy. `uid` is 0 then.
     #[prost(uint32, tag = "20")]
     pub foreign_uid: u32,
@@ -7715,9 +7718,6 @@ pub struct CheckPathResponse {
     /// True if the agent's last webhook failed, so that the leader wants to hear of a success.
     #[prost(bool, tag = "3")]
     pub is_failing: bool,
-    /// The generation of the agent of a stored path, if a keeper should copy its HOME.
-    #[prost(uint64, optional, tag = "4")]
-    pub copied_generation: ::core::option::Option<u64>,
     /// True for the path of a bot's channel, which stores only signed requests.
     #[prost(bool, tag = "6")]
     pub is_signed: bool,

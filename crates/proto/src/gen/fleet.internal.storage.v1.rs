@@ -1115,10 +1115,6 @@ pub struct HttpRequest {
     /// The body.
     #[prost(bytes = "vec", tag = "4")]
     pub body: ::prost::alloc::vec::Vec<u8>,
-    /// The generation of the agent that has accepted the request before a keeper had its HOME. Only a
-    /// later generation gets the request again.
-    #[prost(uint64, optional, tag = "5")]
-    pub accepted_by_generation: ::core::option::Option<u64>,
 }
 impl ::prost::Name for HttpRequest {
     const NAME: &'static str = "HttpRequest";
@@ -2126,7 +2122,7 @@ pub struct Wants {
     /// Key of the node label over whose values the fleet's agents are spread. Empty for none.
     #[prost(string, tag = "5")]
     pub spread_by: ::prost::alloc::string::String,
-    /// Source of the agent's HOME on another node: 0 not stated, 1 follow, 2 exact, 3 local.
+    /// Rule for the agent's HOME: 0 not stated, 1 follow, 2 exact, 3 local, 4 loose.
     #[prost(uint32, tag = "6")]
     pub home_mode: u32,
     /// Largest age of a copy of HOME with which the agent starts after a loss, in seconds. 0 if not
@@ -3031,6 +3027,9 @@ pub struct HomeCopyUsed {
     /// Largest time by which the copy is older than that HOME, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub behind_ms: u64,
+    /// True if the log has shown that the copy has every acknowledged write.
+    #[prost(bool, tag = "4")]
+    pub is_whole: bool,
 }
 impl ::prost::Name for HomeCopyUsed {
     const NAME: &'static str = "HomeCopyUsed";

@@ -1212,7 +1212,7 @@ pub struct HomePolicy {
     /// Largest age of a copy with which the agent starts by itself after its node was lost, in
     /// seconds, from 1 to 31,536,000.
     ///
-    /// 0 stands for the fleet's value, or else for 60. Only MODE_FOLLOW uses this field.
+    /// 0 stands for the fleet's value, or else for 60. Only MODE_FOLLOW and MODE_LOOSE use it.
     #[prost(uint32, tag = "2")]
     pub copy_age_max_seconds: u32,
 }
@@ -1236,8 +1236,8 @@ pub mod home_policy {
         Unspecified = 0,
         /// The HOME follows the agent.
         ///
-        /// Another node keeps a copy that is a few seconds old. After the loss of its node, the agent
-        /// continues with that copy unless it is too old.
+        /// Another node keeps a copy, for which each acknowledgement waits. After the loss of its node,
+        /// the agent continues with that copy unless it is too old or may lack acknowledged writes.
         Follow = 1,
         /// The agent starts only with its newest HOME.
         ///
@@ -1246,6 +1246,10 @@ pub mod home_policy {
         Exact = 2,
         /// Each node has its own HOME for the agent, and there are no copies.
         Local = 3,
+        /// Like MODE_FOLLOW, but answering matters more than the copy.
+        ///
+        /// An acknowledgement waits for at most 10 seconds, and the loss of a node can lose its writes.
+        Loose = 4,
     }
     impl Mode {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1258,6 +1262,7 @@ pub mod home_policy {
                 Self::Follow => "MODE_FOLLOW",
                 Self::Exact => "MODE_EXACT",
                 Self::Local => "MODE_LOCAL",
+                Self::Loose => "MODE_LOOSE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1267,6 +1272,7 @@ pub mod home_policy {
                 "MODE_FOLLOW" => Some(Self::Follow),
                 "MODE_EXACT" => Some(Self::Exact),
                 "MODE_LOCAL" => Some(Self::Local),
+                "MODE_LOOSE" => Some(Self::Loose),
                 _ => None,
             }
         }

@@ -41,7 +41,7 @@ pub fn operations_with_keys() -> [Op; 2] {
     [ignoring, skipping].map(Op::CreateFleet)
 }
 
-/// Returns the event of the migration, and fleets with the keys that it sets.
+/// Returns the event of the migration, fleets with the keys that it sets, and the other new values.
 pub fn migrated_records() -> Vec<Record> {
     let mut migrated = Vec::new();
     if let Some(Record::Event(mut event)) =
@@ -58,6 +58,20 @@ pub fn migrated_records() -> Vec<Record> {
         fleet.models = create.models;
         migrated.push(Record::Fleet(fleet));
     }
-    assert_eq!(migrated.len(), 3);
+    for record in migrated.clone().into_iter().take(2) {
+        migrated.push(match record {
+            Record::Event(mut event) => {
+                let (copy, former) = (fleet_types::NodeId(6), fleet_types::NodeId(5));
+                event.what = EventKind::HomeCopyUsed { copy, former, behind_ms: 1, is_whole: true };
+                Record::Event(event)
+            }
+            Record::Fleet(mut fleet) => {
+                fleet.wants.home.mode = Some(fleet_core::HomeMode::Loose);
+                Record::Fleet(fleet)
+            }
+            _ => unreachable!(),
+        });
+    }
+    assert_eq!(migrated.len(), 5);
     migrated
 }

@@ -1,6 +1,6 @@
 //! Sends the stored requests to their agents while this node leads, one at a time for each agent.
 //!
-//! A request leaves the state only after the agent's 2xx, once a keeper has the HOME. After the
+//! A request leaves the state only after the agent's 2xx, which waits for the copy. After the
 //! loss of a node, the agent may so get a request twice. The leader drops no request: one that the
 //! agent refuses, or fails for a day, is kept until somebody replays or discards it.
 
@@ -12,14 +12,14 @@ use fleet_control::{
     leader::driver::{Next, Rhythm, Topic, whenever_leading},
 };
 use fleet_core::{
-    Agent, Operation, State,
+    Agent, Operation,
     commands::{RemoveWebhook, SteerWebhooks, WebhookStep},
     model::{Webhook, WebhookFate, WebhookStage},
 };
 use fleet_ingress::{Backend, Connection, webhooks::deliver};
 use fleet_proto::{error::reason, storage::HttpRequest, v1::agent::State as AgentState};
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Generation, limits::WEBHOOKS_REPEATED_MS};
+use fleet_types::{AgentId, limits::WEBHOOKS_REPEATED_MS};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, timeout},
@@ -42,7 +42,7 @@ const WARM_UP: Duration = Duration::from_secs(30);
 
 /// The result of one attempt.
 enum Attempt {
-    /// No byte has reached the agent, or the agent has left its node without a copy of the request.
+    /// No byte has reached the agent.
     Away,
     /// The path is not public any more.
     Closed,
@@ -166,33 +166,7 @@ impl Courier {
         })
     }
 
-    /// Returns the generation of an agent that has a node.
-    fn generation_of(&self, id: &AgentId) -> Option<Generation> {
-        let read = |state: &State| {
-            state.agent(id).filter(|it| it.placement.is_some()).map(|it| it.generation)
-        };
-        self.api.raft.read(read)
-    }
-
-    /// Waits until a keeper has the agent's files, because no sender waits for a stored request.
-    /// Returns false if the agent has left its node first, or somebody has discarded the request.
-    async fn await_copy(&self, webhook: &Webhook, generation: Option<Generation>) -> bool {
-        let id: &AgentId = &webhook.agent;
-        let answered: Instant = Instant::now();
-        let is_due = |state: &State| {
-            state.agent(id).is_some_and(|agent| self.api.copies.is_due(state, agent, answered))
-        };
-        while self.generation_of(id) == generation && self.is_waiting(webhook) {
-            if !self.api.raft.read(is_due) {
-                return self.generation_of(id) == generation;
-            }
-            sleep(AWAY_PAUSE).await;
-        }
-        false
-    }
-
     async fn attempt(&self, webhook: &Webhook, request: &HttpRequest) -> Attempt {
-        let generation: Option<Generation> = self.generation_of(&webhook.agent);
         if self.state_of(&webhook.agent).is_none() {
             return Attempt::Away;
         }
@@ -208,13 +182,7 @@ impl Courier {
         if self.api.raft.linearize().await.is_err() || !self.is_waiting(webhook) {
             return Attempt::Away;
         }
-        let Some((status, is_copied)) = deliver(connection, request).await else {
-            return Attempt::Sent(None);
-        };
-        if !is_copied && !self.await_copy(webhook, generation).await {
-            return Attempt::Away;
-        }
-        Attempt::Sent(Some(status))
+        Attempt::Sent(deliver(connection, request).await)
     }
 
     /// Makes one attempt for a request, acts on the result, and pauses after a failure.
@@ -226,11 +194,6 @@ impl Courier {
             return self.set_aside(webhook, turns, Keep, why).await;
         };
         let why = |words: &str| format!("{} {words}", self.describe(webhook, path_of(&request)));
-        if let Some(accepted_by) = request.accepted_by_generation.map(Generation)
-            && self.await_copy(webhook, Some(accepted_by)).await
-        {
-            return self.remove(webhook).await;
-        }
         if clock::cluster_now() >= webhook.due_since().plus_ms(WEBHOOKS_REPEATED_MS) {
             return self.set_aside(webhook, turns, Keep, why("was not accepted in 24 hours")).await;
         }

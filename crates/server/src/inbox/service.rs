@@ -144,9 +144,6 @@ impl Service {
                 must_queue: agent
                     .is_some_and(|it| !is_up(it) || state.queued_webhooks(id).next().is_some()),
                 is_failing: state.webhook_counts().get(id).is_some_and(|it| it.in_a_row > 0),
-                copied_generation: agent
-                    .filter(|it| self.api.copies.keepers(state, it).is_some())
-                    .map(|it| it.generation.0),
             }
         })
     }

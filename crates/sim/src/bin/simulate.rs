@@ -177,6 +177,10 @@ impl<M: Copy + std::fmt::Debug> Kind<M> {
         if failed > 0 {
             bail!("{failed} worlds broke a promise");
         }
+        let excesses: Vec<String> = tally.excesses(count);
+        if self.name == COPIES.name && !excesses.is_empty() {
+            bail!("the judge has excused too much:\n{}", excesses.join("\n"));
+        }
         for mistake in self.mistakes.iter().copied() {
             let mut worlds = seeds(MISTAKE_SEEDS).zip(1..);
             let found =

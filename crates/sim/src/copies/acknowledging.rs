@@ -1,8 +1,8 @@
 //! Lets guests write, and drives the real [`Acknowledgements`] as a daemon does.
 
 use fleet_core::commands::{NewList, SetCopyLists};
-use fleet_supervision::acknowledgements::{Acknowledgements, Release};
-use fleet_types::{AgentClass, Generation, StateNumber};
+use fleet_supervision::acknowledgements::{Acknowledgements, Need, Release};
+use fleet_types::{Generation, StateNumber};
 use rand::Rng;
 
 use super::{
@@ -17,7 +17,7 @@ const LEAD_MS: u64 = 1_000;
 /// Time after which a node asks a silent keeper again.
 const ASK_AGAIN_MS: u64 = 900;
 /// Most writes during the faults. The other numbers are left for the calm.
-const WRITES_IN_FAULTS: u32 = 100;
+pub(super) const WRITES_IN_FAULTS: u32 = 100;
 
 /// A node's call for lists.
 pub(super) struct ListCall {
@@ -27,10 +27,12 @@ pub(super) struct ListCall {
 }
 
 impl World {
-    /// Lets a guest write to an agent, wherever it runs, and plans the next guest.
+    /// Lets a guest write to an agent or read from it, wherever it runs, and plans the next guest.
     pub(super) fn visit(&mut self, agent: usize) {
         let is_calm = self.now_ms >= CALM_MS;
-        if is_calm || self.accounts[agent].written < WRITES_IN_FAULTS {
+        if self.chance(200) {
+            self.nodes().for_each(|node| self.read(node, agent));
+        } else if is_calm || self.accounts[agent].written < WRITES_IN_FAULTS {
             self.nodes().for_each(|node| self.write(node, agent));
         }
         let pause_ms = match self.rng.random_range(0..1_000) {
@@ -42,7 +44,17 @@ impl World {
         self.after(pause_ms, move |world| world.visit(agent));
     }
 
-    fn write(&mut self, node: usize, agent: usize) {
+    /// Shows a guest the latest write, which acknowledges that write without a change of HOME.
+    fn read(&mut self, node: usize, agent: usize) {
+        self.end_leases(node);
+        let latest = self.accounts[agent].written.checked_sub(1).and_then(Writes::only);
+        let home: Writes = self.machines[node].disk[agent].in_home();
+        if let Some(write) = latest.filter(|it| home.contains(*it)) {
+            self.acknowledge(node, agent, write);
+        }
+    }
+
+    pub(super) fn write(&mut self, node: usize, agent: usize) {
         self.end_leases(node);
         let next = Writes::only(self.accounts[agent].written);
         let Some(write) = next.filter(|_| self.machines[node].running[agent].is_some()) else {
@@ -50,11 +62,14 @@ impl World {
         };
         self.accounts[agent].written += 1;
         self.machines[node].disk[agent].home.iter_mut().for_each(|home| home.writes |= write);
+        self.acknowledge(node, agent, write);
+    }
+
+    fn acknowledge(&mut self, node: usize, agent: usize, write: Writes) {
         let now_ms = self.now_ms;
         let limit_ms = if self.chance(200) { 2_000 } else { 5_000 };
-        let may_leave_alone = self.class(agent) != AgentClass::Strict;
         let Some(demand) = self.demand(node, agent) else { return };
-        let request = demand.acknowledgements.request(now_ms, limit_ms, may_leave_alone);
+        let request = demand.acknowledgements.request(now_ms, limit_ms);
         demand.waiting.push(Waiting { request, write, deadline_ms: now_ms + limit_ms });
         self.look(node);
     }
@@ -93,8 +108,8 @@ impl World {
         let mut is_waiting = false;
         for agent in self.agents() {
             if self.demand(node, agent).is_some() {
-                is_waiting |= self.release(node, agent);
                 self.ask_keepers(node, agent);
+                is_waiting |= self.release(node, agent);
             }
         }
         self.ask_for_lists(node);
@@ -110,8 +125,12 @@ impl World {
     fn release(&mut self, node: usize, agent: usize) -> bool {
         let now_ms = self.now_ms;
         let has_timer = self.has(Mistake::TimerReleases);
+        let is_loose = self.is_loose(agent) || self.has(Mistake::TimerEndsWait);
+        let need = Need::of(self.class(agent), is_loose, !self.machines[node].has_lapsed);
+        let syncs = !self.has(Mistake::SkipsSync);
         let machine = &mut self.machines[node];
         let Some(demand) = &mut machine.memory[agent].demand else { return false };
+        demand.acknowledgements.set_need(need);
         let mut released = Vec::new();
         demand.waiting.retain(|it| {
             let by_timer = (has_timer && now_ms >= it.deadline_ms).then_some(Release::Late);
@@ -123,10 +142,11 @@ impl World {
             demand.acknowledgements.is_untold().then_some(demand.generation);
         let is_waiting = !demand.waiting.is_empty();
         for (write, release) in released {
-            // Without a round, the agent or its node must sync the write.
             let Machine { disk, epoch, .. } = &mut self.machines[node];
             if let Some((home, epoch)) = disk[agent].home.as_mut().zip(*epoch) {
-                home.synced |= write;
+                if release != Release::Copied && syncs {
+                    home.synced = home.writes;
+                }
                 home.numbering.acknowledge(StateNumber::start_of(home.generation, epoch.0));
             }
             tell!(self, "a{agent} acknowledges {write} on n{}: {release:?}", node + 1);
@@ -136,20 +156,35 @@ impl World {
     }
 
     fn ask_keepers(&mut self, node: usize, agent: usize) {
+        let trusts_sent_rounds = self.has(Mistake::TrustsSentRounds);
         for keeper in self.nodes() {
             let machine = &mut self.machines[node];
             let memory = &mut machine.memory[agent];
             let is_named = memory.keepers.as_ref().is_some_and(|it| it.0.contains(&keeper));
             let Some((demand, daemon)) = memory.demand.as_mut().zip(machine.daemon) else { return };
-            if is_named
-                && demand.asked_until_ms[keeper] <= self.now_ms
-                && demand.acknowledgements.needs_round(node_id(keeper))
+            let Demand { generation, acknowledgements, asked_until_ms, .. } = demand;
+            let id = node_id(keeper);
+            if !is_named
+                || asked_until_ms[keeper] > self.now_ms
+                || !acknowledgements.needs_round(id)
             {
-                demand.asked_until_ms[keeper] = self.now_ms + ASK_AGAIN_MS;
-                let request = demand.acknowledgements.begin_round();
-                let ask = Ask { node, daemon, generation: demand.generation, request };
-                self.after(1..20, move |world| world.take_ask(keeper, agent, ask));
+                continue;
             }
+            let request = acknowledgements.begin_round();
+            let lacks_nothing = memory.sent[keeper].is_some_and(|(changed_in, writes)| {
+                writes == machine.disk[agent].in_home()
+                    && (trusts_sent_rounds || acknowledgements.safe_round(id) >= Some(changed_in))
+            });
+            if lacks_nothing {
+                acknowledgements.confirm(id, request, self.now_ms);
+                self.tally.count("confirmations without a round");
+                continue;
+            }
+            let until_ms = self.now_ms + ASK_AGAIN_MS;
+            asked_until_ms[keeper] = until_ms;
+            acknowledgements.begin_call(id);
+            let ask = Ask { node, daemon, generation: *generation, request, until_ms };
+            self.after(1..20, move |world| world.take_ask(keeper, agent, ask));
         }
     }
 

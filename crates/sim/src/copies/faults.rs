@@ -6,7 +6,7 @@ use fleet_core::{Cause, EvictAgents, Eviction, Operation};
 use rand::{Rng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
-use super::{CALM_MS, World, disk::Files, node_id};
+use super::{CALM_MS, World, acknowledging::WRITES_IN_FAULTS, disk::Files, node_id};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -24,13 +24,17 @@ enum Fault {
     Sickness,
     OneWayLink,
     SlowKeeper,
+    /// The rounds of a node's HOMEs wait for those of other fleets.
+    BusyNode,
     /// Entries and calls for lists take seconds, and answers get lost.
     SlowLog,
     NewKeeper,
+    /// An agent has two keepers for long, both with troubles, and then loses its node.
+    RivalKeepers,
     Move,
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 14] = [
     Fault::Restart,
     Fault::Election,
     Fault::Elections,
@@ -40,8 +44,10 @@ const FAULTS: [Fault; 12] = [
     Fault::Uncallable,
     Fault::OneWayLink,
     Fault::SlowKeeper,
+    Fault::BusyNode,
     Fault::SlowLog,
     Fault::NewKeeper,
+    Fault::RivalKeepers,
     Fault::Move,
 ];
 
@@ -116,6 +122,7 @@ impl World {
             Fault::PowerCut => self.cut_power(node, 2_000..70_000),
             Fault::Blackout => self.nodes().for_each(|node| self.cut_power(node, 8_000..20_000)),
             Fault::NewKeeper => self.change_keeper(node),
+            Fault::RivalKeepers => self.add_rival(node),
             Fault::Move => self.plan_move(node),
             _ => self.hinder(fault, node),
         }
@@ -154,6 +161,7 @@ impl World {
             Fault::Uncallable | Fault::Sickness => &mut machine.uncallable_until_ms,
             Fault::OneWayLink => &mut machine.blocked_until_ms[other],
             Fault::SlowKeeper => &mut machine.slow_until_ms,
+            Fault::BusyNode => &mut machine.busy_until_ms,
             _ => &mut self.weather.slow_log_until_ms,
         };
         *until_ms = end_ms.max(*until_ms);
@@ -247,6 +255,35 @@ impl World {
         self.trouble(5_000..5_001);
         self.add_keeper(agent, to);
         self.lead_after(0..3_000, move |world| world.keep_only(agent, to));
+    }
+
+    /// Gives an agent a second keeper. Soon that `rival` is slow, the leader's news of the first
+    /// keeper is old, and the agent's node loses power.
+    fn add_rival(&mut self, rival: usize) {
+        let agent = self.rng.random_range(self.agents());
+        self.trouble(12_000..12_001);
+        self.add_keeper(agent, rival);
+        self.lead_after(1_000..8_000, move |world| {
+            let first = world.keepers_of(agent).iter().copied().find(|it| *it != rival);
+            let Some((first, node)) = first.zip(world.place_of(agent)) else { return };
+            if world.now_ms + 5_000 > CALM_MS || world.accounts[agent].written >= WRITES_IN_FAULTS {
+                return;
+            }
+            let (end_ms, leader) = (world.trouble(15_000..40_000), world.leader().node);
+            tell!(world, "FAULT n{} is slow, and news of n{} is old", rival + 1, first + 1);
+            world.machines[rival].slow_until_ms = end_ms;
+            match world.chance(500) {
+                true => world.machines[first].applying_until_ms = end_ms,
+                false => world.machines[leader].blocked_until_ms[first] = end_ms,
+            }
+            world.review();
+            world.at(end_ms, Self::review);
+            world.after(1..1_000, move |world| world.write(node, agent));
+            world.after(1_000..3_000, move |world| {
+                world.cut_power(node, 2_000..70_000);
+                world.review();
+            });
+        });
     }
 
     /// Moves an agent to `to`, which gets a moment to make a copy first.

@@ -7,7 +7,7 @@ use fleet_core::{
     commands::{NewList, RevokeLease, SetCopyLists},
     scheduler::{
         healing::{self, Call, Facts, Signs, Waits},
-        lists::{self, VERDICT_MAX_MS},
+        lists,
     },
 };
 use fleet_types::{NodeId, Timestamp};
@@ -95,7 +95,9 @@ impl World {
         }
         let mut lists = Vec::new();
         for (new, (agent, waited_ms)) in command.lists.iter().zip(waits) {
-            if waited_ms >= VERDICT_MAX_MS || self.allows(agent, &command, new) {
+            if !lists::may_await_verdict(self.agent(agent), waited_ms)
+                || self.allows(agent, &command, new)
+            {
                 lists.push(new.clone());
             }
         }

@@ -5,6 +5,7 @@
 //! losses it names, and which keepers it could have relied on.
 //!
 //! The tally counts each stated limit of the design under a name that begins with "excused".
+//! `excuses.rs` has their ceilings.
 
 use fleet_supervision::acknowledgements::Release;
 use fleet_types::{AgentClass, Epoch, Generation, NodeId, Timestamp};
@@ -18,6 +19,8 @@ use super::{
 /// Time before a decision since which a node must have been reachable with a write, so that its
 /// report on that write is there.
 const NOTICE_MS: u64 = 2_000;
+/// Time in which the leader's next call tells a node that another node is up.
+const ORDER_MS: u64 = 6_000;
 
 fn union(all: impl IntoIterator<Item = Writes>) -> Writes {
     all.into_iter().fold(Writes::NONE, |union, writes| union | writes)
@@ -130,6 +133,9 @@ impl World {
         write: Writes,
         release: Release,
     ) {
+        if release != Release::Copied {
+            self.judge_uncopied(node, agent);
+        }
         let missing = self.accounts[agent].owed - self.machines[node].disk[agent].in_home();
         if !missing.is_empty() {
             self.judge_loss(node, agent, missing);
@@ -147,11 +153,28 @@ impl World {
         self.tally.count("acknowledgements");
     }
 
+    fn judge_uncopied(&mut self, node: usize, agent: usize) {
+        let is_up =
+            |it: usize| self.is_active(it) && self.was_reachable(it, self.now_ms - ORDER_MS);
+        if self.is_loose(agent) || self.machines[node].has_lapsed {
+            self.tally.count("acknowledgements without a copy, by the owner's choice");
+        } else if is_up(node) && self.nodes().any(|other| other != node && is_up(other)) {
+            let seen = format!("a{agent} acknowledges alone on n{}", node + 1);
+            self.fail("each acknowledgement has a copy while another node is up", seen);
+        } else {
+            self.tally.count("excused: an acknowledgement of a node that was told to be alone");
+        }
+    }
+
     fn judge_loss(&mut self, node: usize, agent: usize, missing: Writes) {
         tell!(self, "JUDGE a{agent} has lost {missing}");
         let class = self.class(agent);
         let account = &self.accounts[agent];
         let is_accepted = account.is_accepted && class == AgentClass::Sticky;
+        let is_unasked = class == AgentClass::Strict
+            && !self.is_loose(agent)
+            && !account.is_accepted
+            && !union(account.taken_back).contains(missing);
         let offered = union(account.offered) & missing;
         // Neither of two lines of a HOME has all writes if each has acknowledged some of its own.
         let regained = self.machines[node].disk[agent].in_home() & account.lost;
@@ -160,6 +183,9 @@ impl World {
         } else if !offered.is_empty() {
             let seen = format!("the {class} a{agent} goes on without {offered}");
             self.fail("no write is lost while a reachable node has it", seen);
+        } else if account.is_named && is_unasked {
+            let seen = format!("a{agent} goes on without {missing}");
+            self.fail("only a person gives an acknowledged write up", seen);
         } else if account.is_named {
             self.tally.count("named losses");
         } else if is_accepted {

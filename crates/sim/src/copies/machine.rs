@@ -5,7 +5,7 @@ use fleet_types::{Epoch, Fetch, StateNumber};
 
 use super::{
     NODES_MAX, START_MS,
-    disk::{Files, Writes},
+    disk::{Files, Kept, Writes},
 };
 
 /// The leader's order to run an agent.
@@ -36,6 +36,8 @@ pub(super) struct Ask {
     pub(super) daemon: u64,
     pub(super) generation: u64,
     pub(super) request: u64,
+    /// Time at which the node stops waiting for the answer. It also tells two calls apart.
+    pub(super) until_ms: u64,
 }
 
 /// An acknowledgement that has not left yet.
@@ -70,6 +72,10 @@ pub(super) struct Memory {
     pub(super) is_in_round: bool,
     /// The call that the next round answers.
     pub(super) ask: Option<Ask>,
+    /// For each keeper, the serial number of the latest round with changes, and its writes.
+    pub(super) sent: [Option<(u64, Writes)>; NODES_MAX],
+    /// The copy that reports name until a keeper has applied its journal. Only a mistake sets it.
+    pub(super) reported_copy: Option<Kept>,
 }
 
 /// Notes on one agent in the data directory, which never goes back.
@@ -117,6 +123,10 @@ pub(super) struct Machine {
     /// For each node, the time until which this machine cannot call it.
     pub(super) blocked_until_ms: [u64; NODES_MAX],
     pub(super) slow_until_ms: u64,
+    /// Time until which a keeper is slow to apply the rounds that it has confirmed.
+    pub(super) applying_until_ms: u64,
+    /// Time until which the rounds of the HOMEs here wait for those of other fleets.
+    pub(super) busy_until_ms: u64,
     /// Time since which the node is up, and no fault hinders its calls. Only the judge reads this.
     pub(super) reachable_since_ms: Option<u64>,
 }

@@ -11,7 +11,7 @@
 //! | `host.rs` | leases, orders and starts |
 //! | `acknowledging.rs`, `rounds.rs` | writes, their copies, and a node's calls for lists |
 //! | `log.rs`, `leader.rs`, `reports.rs`, `healing.rs` | the log and its leader |
-//! | `judge.rs`, `service.rs` | the promises about writes, and about service |
+//! | `judge.rs`, `service.rs`, `excuses.rs` | the promises about writes and service, and their limits |
 
 /// Adds a line to the story, if the world tells one.
 macro_rules! tell {
@@ -26,6 +26,7 @@ macro_rules! tell {
 
 mod acknowledging;
 mod disk;
+mod excuses;
 mod faults;
 mod healing;
 mod host;
@@ -40,8 +41,8 @@ mod service;
 use std::{collections::BTreeMap, ops::Range};
 
 use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, CreateAgents, Desired, MovePolicy, MoveRule, Node,
-    NodeStatus, Operation, SetMovePolicy, State,
+    Admission, Agent, AgentDraft, AgentSpec, CreateAgents, Desired, HomeMode, MovePolicy, MoveRule,
+    Node, NodeStatus, Operation, SetMovePolicy, State,
 };
 use fleet_types::{AgentClass, AgentId, LeaseProfile, LeaseTiming, NodeId};
 use rand::{Rng, SeedableRng};
@@ -59,7 +60,7 @@ const TIMING: LeaseTiming = LeaseTiming::of(LeaseProfile::Default);
 const STICKY_LEASE_MS: u64 = 24_000;
 const NODES_MAX: usize = 5;
 
-/// A deliberate mistake in the wiring, which brings a fault of release 0.6.0 back.
+/// A deliberate mistake in the wiring, which brings a fault of an earlier release back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
     /// The leader orders copies by their ages.
@@ -72,16 +73,34 @@ pub enum Mistake {
     FencesFromMemory,
     /// The leader also guesses losses from ages and from absent nodes.
     GuessesLosses,
+    /// A timer ends the wait of each acknowledgement for its copy.
+    TimerEndsWait,
+    /// A timer ends the wait of each agent for its lost writes.
+    TimerAcceptsLoss,
+    /// An acknowledgement without a copy leaves before the own disk has its write.
+    SkipsSync,
+    /// A listed keeper's report from before a loss vouches for another copy.
+    TrustsOldReports,
+    /// A keeper confirms a round before its reports have the number of that round.
+    ConfirmsBeforeReport,
+    /// A keeper counts as current once the node has sent it the latest round.
+    TrustsSentRounds,
 }
 
 impl Mistake {
     /// All mistakes.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 11] = [
         Self::OrdersByAge,
         Self::TrustsOldDisks,
         Self::TimerReleases,
         Self::FencesFromMemory,
         Self::GuessesLosses,
+        Self::TimerEndsWait,
+        Self::TimerAcceptsLoss,
+        Self::SkipsSync,
+        Self::TrustsOldReports,
+        Self::ConfirmsBeforeReport,
+        Self::TrustsSentRounds,
     ];
 }
 
@@ -116,6 +135,8 @@ struct World {
     leader: Option<Leader>,
     machines: Vec<Machine>,
     names: Vec<AgentId>,
+    /// Number of the agents with loose HOMEs, which come first.
+    loose_agents: usize,
     accounts: Vec<Account>,
     weather: Weather,
     tally: Tally,
@@ -159,6 +180,7 @@ impl World {
         let name = |agent| format!("f/a{agent}").parse().expect("an agent's name");
         let mut world = Self {
             weather: Weather::draw(&mut rng),
+            loose_agents: rng.random_range(0..=agents).saturating_sub(1),
             rng,
             mistake,
             now_ms: START_MS,
@@ -195,8 +217,10 @@ impl World {
         }
         let mut agents = Vec::new();
         for agent in self.agents() {
-            let spec =
+            let mut spec =
                 AgentSpec { class: self.class(agent), ..AgentSpec::new(founding::exec(), 1) };
+            let is_loose = self.is_loose(agent) || self.has(Mistake::TimerAcceptsLoss);
+            spec.wants.home.mode = is_loose.then_some(HomeMode::Loose);
             let node = Some(node_id(self.any_node()));
             let name = self.names[agent].agent.clone();
             agents.push(AgentDraft { name, node, spec, desired: Desired::Running });
@@ -289,6 +313,10 @@ impl World {
 
     fn class(&self, agent: usize) -> AgentClass {
         if agent + 1 == self.names.len() { AgentClass::Sticky } else { AgentClass::Strict }
+    }
+
+    fn is_loose(&self, agent: usize) -> bool {
+        agent < self.loose_agents
     }
 
     /// Returns the node on which the log places an agent.

@@ -24,7 +24,7 @@ pub(super) const CALL_PAUSE_MS: u64 = 4_000;
 const REPORT_MAX_MS: u64 = 2_000;
 /// Time without a report after which the leader awaits none.
 const SILENCE_MAX_MS: u64 = 10_000;
-/// Time for which an agent waits for its node if the copies may lack acknowledged writes. The real
+/// Time for which an agent with a loose HOME waits for its node with its uncopied writes. The real
 /// two minutes would outlast every fault.
 const PATIENCE_MS: u64 = 20_000;
 
@@ -98,8 +98,7 @@ impl World {
         let left_ms = |it: u64| if notes.started == Some(it) { notes.ran_ms } else { self.now_ms };
         Found {
             home: files.home.as_ref().map(|home| (home.clone(), self.gaps(node, agent))),
-            copy: files.copy,
-
+            copy: memory.reported_copy.or(files.copy),
             missing: memory.missing.map(|generation| (generation, left_ms(generation))),
             stopped: memory.assignment.filter(|it| it.is_evicting).map(|it| {
                 let is_awaited = it.source.is_some() || it.expects_home;
@@ -284,6 +283,9 @@ impl World {
                 || self.now_ms - self.peer(node).reported_ms >= REPORT_MAX_MS;
             homes.unheard.push(node_id(node));
             homes.awaited.extend((!self.has_fallen_silent(node)).then_some(node_id(node)));
+        }
+        if self.has(Mistake::TrustsOldReports) {
+            homes.unheard.retain(|node| self.report_on(index_of(*node), 0).is_none());
         }
         for agent in self.agents() {
             let mut known = self.marked(agent);

@@ -85,8 +85,9 @@ impl World {
         home.synced = home.writes;
         let writes = home.writes;
         let acknowledged = home.numbering.acknowledged.min(number);
+        self.note_sent(node, agent, reader, base.map(|it| it.number) != Some(number));
         if base.is_some() {
-            self.confirm(Ask { node, daemon, generation, request: 0 }, agent, reader);
+            self.confirm(Ask { node, daemon, generation, request: 0, until_ms: 0 }, agent, reader);
         }
         Ok(Kept {
             number,
@@ -96,6 +97,19 @@ impl World {
             served_by: daemon,
             ..Kept::empty(now_ms)
         })
+    }
+
+    /// Notes the moment at which a round for `reader` has read an agent's HOME.
+    fn note_sent(&mut self, node: usize, agent: usize, reader: usize, has_changes: bool) {
+        let serial = self.next_serial();
+        let machine = &mut self.machines[node];
+        let memory = &mut machine.memory[agent];
+        if has_changes {
+            memory.sent[reader] = Some((serial, machine.disk[agent].in_home()));
+        }
+        if let Some(demand) = &mut memory.demand {
+            demand.acknowledgements.note_moment(node_id(reader), serial);
+        }
     }
 
     /// Delivers a node's call for a round.
@@ -117,21 +131,34 @@ impl World {
         let ask =
             ask.filter(|it| (it.node, it.generation) == (source.node, source.fetch.generation));
         memory.is_in_round = true;
-        self.on(keeper, 1..20, move |world| {
+        let awaits_turn = self.now_ms < self.machines[source.node].busy_until_ms;
+        self.on(keeper, if awaits_turn { 500..14_000 } else { 1..20 }, move |world| {
             let state = world.serve(keeper, agent, source).ok();
             let is_slow = world.now_ms < world.machines[keeper].slow_until_ms;
             world.on(keeper, if is_slow { 500..14_000 } else { 2..60 }, move |world| {
+                let former = world.machines[keeper].disk[agent].copy;
                 let is_stored = state.is_some_and(|it| world.store(keeper, agent, source, it));
                 if let Some(ask) = ask.filter(|_| is_stored) {
                     world.after(1..20, move |world| world.confirm(ask, agent, keeper));
                 }
-                let memory = &mut world.machines[keeper].memory[agent];
-                memory.is_in_round = false;
-                if memory.ask.is_some() {
-                    world.begin_round(keeper, agent);
+                if world.has(Mistake::ConfirmsBeforeReport) {
+                    world.machines[keeper].memory[agent].reported_copy = former;
                 }
+                let is_slow =
+                    ask.is_some() && world.now_ms < world.machines[keeper].applying_until_ms;
+                let applying_ms = if is_slow { 5_000..14_000 } else { 0..1 };
+                world.on(keeper, applying_ms, move |world| world.end_round(keeper, agent));
             });
         });
+    }
+
+    fn end_round(&mut self, keeper: usize, agent: usize) {
+        let memory = &mut self.machines[keeper].memory[agent];
+        memory.is_in_round = false;
+        memory.reported_copy = None;
+        if memory.ask.is_some() {
+            self.begin_round(keeper, agent);
+        }
     }
 
     /// Replaces a keeper's copy, unless its order has changed during the round.
@@ -162,7 +189,10 @@ impl World {
         let Some(demand) = demand.filter(|it| is_same && it.generation == ask.generation) else {
             return;
         };
-        demand.acknowledgements.confirm(node_id(keeper), ask.request, self.now_ms);
+        // The moment belongs to the latest call.
+        let is_latest = ask.request > 0 && demand.asked_until_ms[keeper] == ask.until_ms;
+        let covered = if is_latest { demand.acknowledgements.end_call(node_id(keeper)) } else { 0 };
+        demand.acknowledgements.confirm(node_id(keeper), ask.request.max(covered), self.now_ms);
         if ask.request > 0 {
             demand.asked_until_ms[keeper] = 0;
             self.look(ask.node);

@@ -4,7 +4,11 @@
 use fleet_core::{AcceptHome, Operation, scheduler::pending};
 use fleet_types::AgentClass;
 
-use super::{CALM_MS, World, disk::Kept};
+use super::{
+    CALM_MS, World,
+    disk::{Files, Kept},
+    node_id,
+};
 
 /// Time after the last fault in which all nodes return and report.
 const RETURN_MS: u64 = 15_000;
@@ -67,7 +71,7 @@ impl World {
         self.after(3_000..3_001, Self::inspect);
     }
 
-    /// Accepts any copy, if the owner's rule keeps the agent from starting.
+    /// Accepts any copy, if the owner's rule or a possible loss keeps the agent from starting.
     fn accept_home(&mut self, agent: usize) {
         let record = self.agent(agent);
         if record.takes_any_home {
@@ -85,7 +89,16 @@ impl World {
                 && copy.current_ms.min(copy.believed_ms) + record.spec.wants.home.age_max_ms()
                     >= record.left.0
         };
-        if has_home || files().filter_map(|it| it.copy).any(is_young) {
+        let list = record.writes().list.as_ref();
+        let suffices = |(node, files): (usize, &Files)| {
+            let is_listed = |copy: &Kept| {
+                list.is_some_and(|it| {
+                    it.nodes.contains(&node_id(node)) && it.generation.0 == copy.number.generation
+                })
+            };
+            files.copy.filter(|it| self.is_loose(agent) || is_listed(it)).is_some_and(is_young)
+        };
+        if has_home || files().enumerate().any(suffices) {
             let state = if has_home { "its last HOME" } else { "a young copy" };
             let seen = format!("a{agent} waits for an operator, although a node has {state}");
             return self.fail("only the owner's rule makes an agent wait", seen);

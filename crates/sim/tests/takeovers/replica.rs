@@ -12,8 +12,8 @@ use std::{
 };
 
 use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, MovePolicy, MoveRule,
-    Node, Operation, Placement, SetMovePolicy, State, apply_by,
+    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, HomeMode, MovePolicy,
+    MoveRule, Node, Operation, Placement, SetMovePolicy, State, apply_by,
 };
 use fleet_sim::founding;
 use fleet_types::{AgentClass, PortBlock, Revision, Timestamp};
@@ -33,6 +33,7 @@ static NUMBERS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
 pub struct Setting {
     pub rules: u32,
     pub class: AgentClass,
+    pub home: HomeMode,
     /// True if states with different epochs need different replicas.
     pub reads_epochs: bool,
 }
@@ -76,12 +77,14 @@ impl Replica {
         for node in state.nodes().clone().values() {
             commit(&mut state, founding::register(node));
         }
+        let mut spec = AgentSpec { class: setting.class, ..AgentSpec::new(founding::exec(), 1) };
+        spec.wants.home.mode = Some(setting.home);
         let create = CreateAgents {
             fleet: "f".parse().unwrap(),
             agents: vec![AgentDraft {
                 name: "a".parse().unwrap(),
                 node: state.nodes().keys().next().copied(),
-                spec: AgentSpec { class: setting.class, ..AgentSpec::new(founding::exec(), 1) },
+                spec,
                 desired: Desired::Running,
             }],
             admission: Admission::Unchecked,

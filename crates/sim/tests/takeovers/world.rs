@@ -72,8 +72,12 @@ impl World {
     /// Returns a cluster whose agent runs on node 0, and has no copy yet.
     pub fn new(search: &Search, slow_nodes: &[usize]) -> Self {
         let rules = if search.mistake == Some(Mistake::OldRules) { 10 } else { RULES };
-        let state =
-            Replica::found(Setting { rules, class: AgentClass::Strict, reads_epochs: false });
+        let state = Replica::found(Setting {
+            rules,
+            class: AgentClass::Strict,
+            home: fleet_core::HomeMode::Loose,
+            reads_epochs: false,
+        });
         let mut world = Self {
             state,
             now_ms: START.0,

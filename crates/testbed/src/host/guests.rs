@@ -6,7 +6,8 @@ use std::{
     time::Duration,
 };
 
-use fleet_host::rules::{CopyOutcome, Demands};
+use fleet_host::rules::{CopyOutcome, Demands, Need};
+use fleet_proto::v1::home_policy::Mode;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId};
 use futures::FutureExt;
@@ -136,10 +137,13 @@ impl ScriptedHost {
 
     /// Lets an acknowledgement of an agent wait by the rules of the real host.
     pub(crate) async fn acknowledge(&self, id: &AgentId) -> CopyOutcome {
-        let generation = || self.assigned(id).map(|it| it.generation);
-        let Some(began_with) = generation() else { return CopyOutcome::Lost };
-        let is_here = || generation() == Some(began_with);
-        self.demands.copy_now(&(id.clone(), began_with), COPY_WAIT, false, is_here).await
+        let Some(first) = self.assigned(id) else { return CopyOutcome::Lost };
+        let need = || {
+            let now = self.assigned(id).filter(|it| it.generation == first.generation)?;
+            let home = now.spec.as_ref().and_then(|it| it.home).unwrap_or_default();
+            Some(if home.mode() == Mode::Loose { Need::List } else { Need::Copy })
+        };
+        self.demands.copy_now(&(id.clone(), first.generation), COPY_WAIT, None, need).await
     }
 
     /// Makes one write, and acknowledges it by the rules of the real host.

@@ -95,7 +95,7 @@ impl World {
     pub(super) fn update_copy(&self, keeper: NodeId, id: &AgentId) -> Option<(u64, u64)> {
         let key = (keeper, id.clone());
         let source = self.homes().kept.get(&key)?.order.source.clone()?;
-        if self.scripts.with(id, |script| script.stalled_keeper) == Some(keeper) {
+        if self.scripts.with(id, |it| it.stalls_all_keepers || it.stalled_keeper == Some(keeper)) {
             return None;
         }
         let checked = self.check_reader(keeper, id, &source);
@@ -284,6 +284,7 @@ impl ScriptedHost {
                 round: files.copied_ms.unwrap_or(0),
                 age_ms: files.copied_ms.map_or(0, |at_ms| clock::raw_ms().saturating_sub(at_ms)),
                 problem: homes.kept.get(key).filter(|_| is_copy).map_or("", |it| it.problem).into(),
+                held_ms: self.demands.held_ms(&(key.1.clone(), files.generation)),
                 uncopied_answers: self.demands.exceptions(&(key.1.clone(), files.generation)),
                 ..HomeReport::default()
             });

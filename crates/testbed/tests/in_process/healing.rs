@@ -133,15 +133,32 @@ fn a_node_that_nobody_can_call_holds_its_answer_until_the_agent_has_left() {
     });
 }
 
+async fn block_without_room(bed: &Testbed) {
+    assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
+    for number in [1, 3] {
+        let request = CordonNodeRequest { name: bed.node(number).name(), ..Default::default() };
+        NodeServiceClient::new(bed.admin()).cordon_node(request).await.unwrap();
+    }
+    bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
+}
+
 #[test]
-fn a_node_that_cannot_be_fenced_holds_its_answers_only_once() {
+fn a_node_that_cannot_be_fenced_holds_its_answers_until_the_repair() {
     with_agent(async |bed| {
-        assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
-        for number in [1, 3] {
-            let request = CordonNodeRequest { name: bed.node(number).name(), ..Default::default() };
-            NodeServiceClient::new(bed.admin()).cordon_node(request).await.unwrap();
-        }
-        bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
+        block_without_room(bed).await;
+        let mut answer = Box::pin(bed.node(2).acknowledge("f/a"));
+        assert!(timeout(Duration::from_secs(100), &mut answer).await.is_err());
+        await_words(bed, "their answers wait for copies").await;
+        bed.node(2).set_sickness(Sickness::default());
+        assert_eq!(answer.await, Some(true));
+    });
+}
+
+#[test]
+fn a_node_that_cannot_be_fenced_holds_the_answers_of_a_loose_agent_only_once() {
+    with_agent(async |bed| {
+        bed.loosen("f/a").await;
+        block_without_room(bed).await;
         for limit_s in [47, 1] {
             let answer = timeout(Duration::from_secs(limit_s), bed.node(2).acknowledge("f/a"));
             assert_eq!(answer.await, Ok(Some(false)));
@@ -155,9 +172,8 @@ fn an_uncopied_answer_forbids_the_fence_and_a_drain_says_so() {
     with_agent(async |bed| {
         let epoch = bed.get_node(2).await.epoch;
         assert_eq!(bed.node(2).acknowledge("f/a").await, Some(true));
-        let keeper = bed.get_agent("f/a").await.home_copies.into_iter().find(|it| it.is_listed);
-        let keeper = if keeper.unwrap().node_display_name == "n1" { 1 } else { 3 };
-        bed.stall_copies("f/a", Some(keeper));
+        bed.loosen("f/a").await;
+        bed.stall_all_copies("f/a", true);
         assert_eq!(bed.node(2).acknowledge("f/a").await, Some(false));
         bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
         await_words(bed, "messages that no copy has").await;

@@ -27,6 +27,7 @@ mod guests;
 mod harness;
 mod healing;
 mod health;
+mod held_answers;
 mod hosting;
 mod http_api;
 mod http_tasks;

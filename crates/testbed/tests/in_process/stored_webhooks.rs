@@ -273,73 +273,20 @@ fn only_a_public_path_is_stored_even_for_an_agent_without_a_node() {
 }
 
 #[test]
-fn a_request_that_no_keeper_has_yet_arrives_again_after_the_loss_of_the_node() {
+fn only_a_request_from_the_queue_tells_the_node_that_it_has_no_deadline() {
     run(async |bed| {
-        bed.join(Role::Worker).await;
-        bed.join(Role::Worker).await;
         bed.create_fleet("f").await;
         create(bed).await;
-        bed.bring("f/a", 2).await;
-        // By then, only the keeper's copy is current.
-        sleep(Duration::from_secs(10)).await;
-        let copies = bed.get_agent("f/a").await.home_copies;
-        let keeper = &copies.iter().min_by_key(|it| it.age_ms).unwrap().node;
-        bed.stall_copies("f/a", (1..=3).find(|number| bed.node(*number).name() == *keeper));
+        // The agent's node answers so if the copy is too late for the sender.
+        let port = Server::start(|request| {
+            let status = if request.headers().contains_key("fleet-stored") { 200 } else { 503 };
+            Response::builder().status(status).body(String::new()).unwrap()
+        })
+        .await;
+        bed.serve_port("f/a", 0, &port);
         assert_eq!(post(bed, 1, "/in/x", "order").await, 202);
-        let port = Server::start(|_| {
-            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
-        })
-        .await;
-        bed.serve_port("f/a", 0, &port);
-        within(5, "the delivery", async || bodies(&port).pop()).await;
-        bed.node(2).fall_silent();
-        counts_when(bed, 30, |it| it.delivered == 1).await;
+        counts_when(bed, 30, |it| (it.waiting, it.delivered) == (0, 1)).await;
         assert_eq!(bodies(&port), ["order", "order"]);
-    });
-}
-
-#[test]
-fn a_present_agent_gets_an_uncopied_request_again_only_after_the_loss_of_its_node() {
-    run(async |bed| {
-        bed.join(Role::Worker).await;
-        bed.join(Role::Worker).await;
-        bed.create_fleet("f").await;
-        create(bed).await;
-        bed.bring("f/a", 2).await;
-        let port = Server::start(|_| {
-            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
-        })
-        .await;
-        bed.serve_port("f/a", 0, &port);
-        assert_eq!(post(bed, 1, "/in/x", "copied later").await, 200);
-        counts_when(bed, 130, |it| it.delivered == 1).await;
-        assert_eq!(post(bed, 1, "/in/x", "lost").await, 200);
-        bed.node(2).fall_silent();
-        counts_when(bed, 150, |it| it.delivered == 2).await;
-        assert_eq!(bodies(&port), ["copied later", "lost", "lost"]);
-    });
-}
-
-#[test]
-fn an_uncopied_request_stays_stored_for_as_long_as_its_copy_takes() {
-    run(async |bed| {
-        bed.join(Role::Worker).await;
-        bed.create_fleet("f").await;
-        create(bed).await;
-        bed.bring("f/a", 2).await;
-        sleep(Duration::from_secs(10)).await;
-        bed.stall_copies("f/a", Some(1));
-        let port = Server::start(|_| {
-            Response::builder().header("Fleet-Copied", "false").body(String::new()).unwrap()
-        })
-        .await;
-        bed.serve_port("f/a", 0, &port);
-        assert_eq!(post(bed, 1, "/in/x", "order").await, 200);
-        sleep(Duration::from_secs(200)).await;
-        counts_when(bed, 1, |it| (it.waiting, it.delivered) == (1, 0)).await;
-        bed.stall_copies("f/a", None);
-        counts_when(bed, 130, |it| (it.waiting, it.delivered) == (0, 1)).await;
-        assert_eq!(bodies(&port), ["order"]);
     });
 }
 

@@ -11,7 +11,7 @@ use fleet_core::{
     commands::{NewList, NewerState, NoteNewerStates, SetCopyLists},
     scheduler::{
         healing::may_fence,
-        lists::{Setback, VERDICT_MAX_MS, rules_out_fence, unchecked_keepers},
+        lists::{Setback, may_await_verdict, rules_out_fence, unchecked_keepers},
     },
 };
 use fleet_proto::lease::{StoreListsRequest, StoreListsResponse};
@@ -135,7 +135,10 @@ async fn store(leader: &Leader, request: StoreListsRequest) -> Result<StoreLists
         let agent = list.agent.parse().map_err(|_| Status::invalid_argument("no agent's name"))?;
         let nodes: Vec<NodeId> = list.node_ids.into_iter().map(NodeId).collect();
         let new = NewList { agent, generation: Generation(list.generation), nodes };
-        wanted.push((new, list.waited_ms < VERDICT_MAX_MS));
+        let may_wait = |agent: &Agent| may_await_verdict(agent, list.waited_ms);
+        let may_wait: bool =
+            leader.raft.read(|state| state.agent(&new.agent).is_some_and(may_wait));
+        wanted.push((new, may_wait));
     }
     let unchecked = |state: &State, command: &SetCopyLists, new: &NewList| {
         let agent = state.agent(&new.agent);

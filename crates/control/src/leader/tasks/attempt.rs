@@ -8,7 +8,7 @@ use std::{
 
 use fleet_client::{STREAMS_MAX, connect_node};
 use fleet_core::{
-    NodeStatus, Operation, State,
+    HomeMode, NodeStatus, Operation, State,
     commands::{EndAttempt, StartAttempt},
     model::{Attempt, AttemptEnd, Task, TaskArchive, TaskState, TokenCounts},
     scheduler::tasks::gives_up,
@@ -38,7 +38,7 @@ use crate::{
 const LOOK: Duration = Duration::from_millis(200);
 /// Longest time for a call to a host, which answers after 20 seconds at the latest.
 const CALL_MAX: Duration = Duration::from_secs(30);
-/// Longest time for which a reply waits for the copy of its files.
+/// Time after which a reply waits for its copy only if the agent needs one, and may go on.
 const COPY_MAX: Duration = Duration::from_secs(30);
 /// Bytes of a result that the cluster stores although the texts of open tasks fill their room.
 const RESULT_BYTES_MIN: usize = 256;
@@ -327,20 +327,31 @@ impl Follower {
     }
 
     /// Waits until the files behind a reply are safe, and returns whether another node has them.
-    /// Returns none if the agent's node is lost first, because the files may be lost with it.
+    /// Returns none if the agent's node is lost first, or the attempt must stop without its copy.
     async fn secure(&self, task: TaskId, attempt: Attempt) -> Option<bool> {
+        let is_loose = |state: &State| {
+            state.agent(&self.agent).is_some_and(|it| it.spec.wants.home.mode() == HomeMode::Loose)
+        };
         let secured = async {
-            let (is_copied, is_synced) = tokio::join!(
-                timeout(COPY_MAX, self.copy(attempt)),
-                self.secure_on(attempt.node, attempt)
-            );
-            // The copy may be missing because the agent's node has died since its first answer.
-            let mut is_synced = is_synced && is_copied.is_ok();
-            while !is_synced && !self.standing(task, attempt)?.must_stop {
+            let given_up = async {
+                sleep(COPY_MAX).await;
+                while !self.leader.raft.read(is_loose) {
+                    self.standing(task, attempt).filter(|it| !it.must_stop)?;
+                    sleep(LOOK).await;
+                }
+                Some(false)
+            };
+            let is_copied: bool = tokio::select! {
+                is_copied = self.copy(attempt) => is_copied,
+                is_copied = given_up => is_copied?,
+            };
+            while !self.secure_on(attempt.node, attempt).await {
+                if self.standing(task, attempt)?.must_stop {
+                    break;
+                }
                 sleep(RETRY).await;
-                is_synced = self.secure_on(attempt.node, attempt).await;
             }
-            Some(is_copied == Ok(true))
+            Some(is_copied)
         };
         let is_there =
             || self.standing(task, attempt).and_then(|it| it.epoch) == Some(attempt.epoch);

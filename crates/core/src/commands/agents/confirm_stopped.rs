@@ -77,9 +77,9 @@ impl Apply for ConfirmStopped {
         if rules >= RULES_OF_HOME_COPIES && home_follows {
             let source = HomeSource { node: unfetched.unwrap_or(self.node), behind_ms: 0, number };
             if rules >= RULES_OF_MOVES_IN_PLACE {
-                state.note_chosen_home(rules, &self.agent, Some(source), now);
+                state.note_chosen_home(rules, &self.agent, Some(source), false, now);
             } else {
-                state.note_home_source(&self.agent, source, now);
+                state.note_home_source(&self.agent, source, false, now);
             }
         }
         Ok(Outcome::Done(revision))

@@ -49,6 +49,11 @@ pub struct CreateAgents {
 }
 
 impl Apply for CreateAgents {
+    fn min_rules(&self) -> u32 {
+        let of_agents = self.agents.iter().map(|it| it.spec.wants.home.min_rules());
+        of_agents.fold(crate::rules::OLDEST_PEER, u32::max)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         check_all(state, self)?;
         make(state, context, &self.fleet, &self.agents)?;

@@ -35,7 +35,9 @@ pub struct CreateAll {
 
 impl Apply for CreateAll {
     fn min_rules(&self) -> u32 {
-        self.fleets.iter().map(CreateFleet::min_rules).fold(OLDEST_PEER, u32::max)
+        let of_agents =
+            self.agents.iter().flat_map(|(_, its)| its).map(|it| it.spec.wants.home.min_rules());
+        self.fleets.iter().map(CreateFleet::min_rules).chain(of_agents).fold(OLDEST_PEER, u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

@@ -40,7 +40,7 @@ pub struct CreateFleet {
 
 impl Apply for CreateFleet {
     fn min_rules(&self) -> u32 {
-        self.models.min_rules()
+        self.models.min_rules().max(self.wants.home.min_rules())
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

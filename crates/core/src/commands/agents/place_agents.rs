@@ -32,8 +32,9 @@ impl Apply for PlaceAgents {
                 continue;
             }
             state.place(id, Some(*node), now);
-            state.note_chosen_home(context.rules, id, self.homes.sources.get(id).copied(), now);
-            if self.homes.losses.contains(id) {
+            let (source, is_loss) = (self.homes.sources.get(id), self.homes.losses.contains(id));
+            state.note_chosen_home(context.rules, id, source.copied(), is_loss, now);
+            if is_loss {
                 state.note_loss(id, now);
             }
         }

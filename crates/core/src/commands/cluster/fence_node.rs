@@ -113,10 +113,10 @@ impl Apply for FenceNode {
             }
         }
         for (id, source) in &self.homes.sources {
-            state.note_chosen_home(rules, id, Some(*source), now);
+            state.note_chosen_home(rules, id, Some(*source), self.homes.losses.contains(id), now);
         }
         for id in moves.into_keys().filter(|id| !self.homes.sources.contains_key(id)) {
-            state.note_chosen_home(rules, id, None, now);
+            state.note_chosen_home(rules, id, None, false, now);
         }
         self.homes.losses.iter().for_each(|id| state.note_loss(id, now));
         Ok(Outcome::Done(revision))

@@ -203,7 +203,8 @@ impl ChangeFleet {
 
 impl Apply for ChangeFleet {
     fn min_rules(&self) -> u32 {
-        self.models.min_rules()
+        let homes = self.agents.iter().map(|it| it.spec.wants.home).chain([self.wants.home]);
+        homes.map(|home| home.min_rules()).fold(self.models.min_rules(), u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

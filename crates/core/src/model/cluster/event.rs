@@ -152,6 +152,8 @@ pub enum EventKind {
         former: NodeId,
         /// Largest time by which the copy is older, in milliseconds.
         behind_ms: u64,
+        /// True if the log has shown that the copy has every acknowledged write.
+        is_whole: bool,
     },
     /// An operator allowed the agent to start with any copy of its HOME.
     HomeAccepted,

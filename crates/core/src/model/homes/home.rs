@@ -9,13 +9,18 @@ use fleet_types::{
     AgentId, Epoch, Generation, NodeId, Revision, StateNumber, Timestamp, limits::HOME_AGE_MAX_S,
 };
 
-use crate::model::PendingReason;
+use crate::{
+    model::PendingReason,
+    rules::{RULES_OF_HELD_ANSWERS, needed_if},
+};
 
 /// Decides with which HOME an agent starts on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HomeMode {
-    /// With the newest copy, unless the copy is too old.
+    /// With the newest copy, unless the copy is too old or may lack acknowledged writes.
     Follow,
+    /// With the newest copy, unless the copy is too old. Acknowledgements wait only for a time.
+    Loose,
     /// Only with its newest HOME. Otherwise the agent waits.
     Exact,
     /// With what the node has, or with an empty HOME. There are no copies.
@@ -42,6 +47,11 @@ impl HomePolicy {
     /// Returns the rule in force.
     pub fn mode(self) -> HomeMode {
         self.mode.unwrap_or(HomeMode::Follow)
+    }
+
+    /// Returns the oldest rules version whose voters can read this choice.
+    pub fn min_rules(self) -> u32 {
+        needed_if(self.mode == Some(HomeMode::Loose), RULES_OF_HELD_ANSWERS)
     }
 
     /// Returns the largest age of a copy in force, in milliseconds.

@@ -58,8 +58,14 @@ impl Node {
     }
 
     fn acknowledge(&self) -> JoinHandle<Outcome> {
+        self.acknowledge_with(Need::Copy)
+    }
+
+    fn acknowledge_with(&self, need: Need) -> JoinHandle<Outcome> {
         let demands = self.demands.clone();
-        fleet_runtime::spawn(async move { demands.copy_now(&run(), LIMIT, false, || true).await })
+        fleet_runtime::spawn(
+            async move { demands.copy_now(&run(), LIMIT, None, || Some(need)).await },
+        )
     }
 
     async fn call(&mut self) -> (u64, oneshot::Sender<bool>) {
@@ -113,7 +119,7 @@ fn the_test_of_rounds_notices_a_planted_mistake() {
 async fn an_acknowledgement_outlasts_a_missing_a_refusing_and_a_dead_keeper() {
     let mut node = Node::with_leader(&[]);
     let waiting = node.acknowledge();
-    sleep(LIMIT / 10).await;
+    sleep(10 * LIMIT).await;
     node.name(&[2]);
     node.call().await.1.send(false).unwrap();
     let _hanging = node.call().await;
@@ -123,11 +129,11 @@ async fn an_acknowledgement_outlasts_a_missing_a_refusing_and_a_dead_keeper() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_keeper_delays_the_agent_once_and_each_exception_counts() {
+async fn a_slow_keeper_delays_a_loose_agent_once_and_each_exception_counts() {
     let mut node = Node::with_leader(&[2]);
     let began = Instant::now();
     for _ in 0..3 {
-        assert_eq!(node.acknowledge().await.unwrap(), Outcome::Uncopied);
+        assert_eq!(node.acknowledge_with(Need::List).await.unwrap(), Outcome::Uncopied);
     }
     assert_eq!((began.elapsed().as_secs(), node.exceptions()), (LIMIT.as_secs(), 3));
     node.confirm().await;
@@ -152,10 +158,10 @@ async fn a_single_node_does_not_wait() {
 async fn a_node_without_a_leader_releases_nothing_unless_its_agent_outlasts_that() {
     let node = Node::with_keepers(&[2]);
     let lease_end = Instant::now() + 10 * LIMIT;
-    let is_here = || Instant::now() < lease_end;
-    assert_eq!(node.demands.copy_now(&run(), LIMIT, false, is_here).await, Outcome::Lost);
+    let need = || (Instant::now() < lease_end).then_some(Need::List);
+    assert_eq!(node.demands.copy_now(&run(), LIMIT, None, need).await, Outcome::Lost);
     assert!(node.demands.untold().is_empty());
-    assert_eq!(node.demands.copy_now(&run(), LIMIT, true, || true).await, Outcome::Uncopied);
+    assert_eq!(node.acknowledge_with(Need::Nothing).await.unwrap(), Outcome::Uncopied);
     assert_eq!(node.demands.untold(), [run()].into());
 }
 
@@ -196,7 +202,7 @@ async fn only_a_keeper_that_has_confirmed_the_latest_change_is_spared_its_call()
         let demands = demands.clone();
         let look: Look = Arc::new(move |_, safe| std::future::ready(changed_in <= safe).boxed());
         fleet_runtime::spawn(async move {
-            demands.copy_if_changed(&run(), LIMIT, false, Some(look), || true).await
+            demands.copy_now(&run(), LIMIT, Some(look), || Some(Need::Copy)).await
         })
     };
     for round in [5, 6] {
@@ -227,7 +233,7 @@ async fn a_read_that_meets_an_early_round_causes_no_further_round() {
     demands.note_moment(&run(), NodeId(2), 5);
     let look: Look = Arc::new(|_, _| std::future::ready(true).boxed());
     let read = fleet_runtime::spawn(async move {
-        demands.copy_if_changed(&run(), LIMIT, false, Some(look), || true).await
+        demands.copy_now(&run(), LIMIT, Some(look), || Some(Need::Copy)).await
     });
     sleep(LIMIT / 10).await;
     confirm.send(true).unwrap();

@@ -62,11 +62,12 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         EventKind::AgentKept => Wire::AgentKept(true),
         EventKind::AgentDeleted => Wire::AgentDeleted(true),
         EventKind::HomeLeftBehind => Wire::HomeLeftBehind(true),
-        EventKind::HomeCopyUsed { copy, former, behind_ms } => {
+        EventKind::HomeCopyUsed { copy, former, behind_ms, is_whole } => {
             Wire::HomeCopyUsed(wire::HomeCopyUsed {
                 copy_node: copy.0,
                 former_node: former.0,
                 behind_ms: *behind_ms,
+                is_whole: *is_whole,
             })
         }
         EventKind::HomeAccepted => Wire::HomeAccepted(true),
@@ -166,6 +167,7 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
             copy: NodeId(w.copy_node),
             former: NodeId(w.former_node),
             behind_ms: w.behind_ms,
+            is_whole: w.is_whole,
         },
         Wire::HomeAccepted(_) => EventKind::HomeAccepted,
         Wire::HomeLost(_) => EventKind::HomeLost,

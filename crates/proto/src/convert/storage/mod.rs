@@ -140,7 +140,8 @@ coded!(put_cost, get_cost, core::Cost, "cost of a change",
     1 => core::Cost::None, 2 => core::Cost::Restart, 3 => core::Cost::Move,
     4 => core::Cost::Live);
 coded!(put_home_mode, get_home_mode, core::HomeMode, "mode of HOME",
-    1 => core::HomeMode::Follow, 2 => core::HomeMode::Exact, 3 => core::HomeMode::Local);
+    1 => core::HomeMode::Follow, 2 => core::HomeMode::Exact, 3 => core::HomeMode::Local,
+    4 => core::HomeMode::Loose);
 coded!(put_symptom, get_symptom, core::model::Symptom, "symptom",
     0 => core::model::Symptom::None, 1 => core::model::Symptom::Connecting,
     2 => core::model::Symptom::Unready, 3 => core::model::Symptom::Other,

@@ -2,8 +2,8 @@
 
 use fleet_core::commands::{NewList, SetCopyLists};
 use fleet_sim::founding;
-use fleet_supervision::acknowledgements::Acknowledgements;
-use fleet_types::{AgentClass, Numbering, Owner, Standing, Start, StateNumber};
+use fleet_supervision::acknowledgements::{Acknowledgements, Need};
+use fleet_types::{Numbering, Owner, Standing, Start, StateNumber};
 
 use super::{
     Mistake,
@@ -103,10 +103,15 @@ impl World {
     /// Gives the agent a daemon that knows only the disk. The leader names both other nodes as
     /// keepers. Neither has to make a round, so each choice of keepers is covered.
     pub fn start_daemon(&mut self, node: usize) {
-        let acknowledgements = match self.machines[node].disk.home.as_ref().unwrap().is_untold {
+        let mut acknowledgements = match self.machines[node].disk.home.as_ref().unwrap().is_untold {
             true => Acknowledgements::untold(),
             false => Acknowledgements::default(),
         };
+        // A node may lose its leader at any time.
+        acknowledgements.set_need(match self.has(Mistake::TimerReleases) {
+            true => Need::Nothing,
+            false => Need::of(self.agent().spec.class, self.is_loose(), false),
+        });
         self.daemon = Some(Daemon { node, acknowledgements, ..Daemon::default() });
         self.name_keepers(None);
     }
@@ -128,13 +133,11 @@ impl World {
 
     /// Lets the agent store a message, and hands its acknowledgement to the daemon.
     pub fn write(&mut self) -> Option<()> {
-        let may_leave_alone =
-            self.agent().spec.class != AgentClass::Strict || self.has(Mistake::TimerReleases);
         let daemon = self.daemon.as_mut()?;
         let write = 1 << self.writes;
         self.writes += 1;
         self.machines[daemon.node].disk.home.as_mut()?.writes |= write;
-        let request = daemon.acknowledgements.request(daemon.now_ms, LIMIT_MS, may_leave_alone);
+        let request = daemon.acknowledgements.request(daemon.now_ms, LIMIT_MS);
         daemon.held.push(Held { request, write, is_late: false });
         Some(())
     }

@@ -15,7 +15,7 @@
 //!   that copy, or if the HOME went back to an earlier generation.
 //! - A sticky agent that acknowledges alone after a boot may continue with the listed copy,
 //!   although another copy is newer. The log names that loss.
-//! - An acknowledgement waits for the leader's verdict only for a time.
+//! - An agent with a loose HOME waits for the leader's verdict only for a time.
 
 use fleet_core::commands::SetCopyLists;
 use fleet_supervision::acknowledgements::Release;
@@ -32,6 +32,8 @@ pub enum Verdict {
     /// The agent goes on without a copied write that a reachable node has.
     LostWithinReach,
     UnnamedLoss,
+    /// An agent whose HOME is not loose goes on without a write, and no operator has agreed.
+    LostUnasked,
     FalseAlarm,
     /// The leader lets a node acknowledge without a copy, although it could fence that node.
     FenceRuledOut,
@@ -206,7 +208,9 @@ impl World {
             let former = &self.machines[self.index_of(former)];
             former.is_reachable() && former.disk.home.as_ref().is_some_and(|it| it.went_back)
         });
+        let is_loose = self.is_loose();
         let truth = &mut self.truth;
+        truth.convict(!is_loose && lost & !unknowable != 0, Verdict::LostUnasked);
         let has_all = truth.acknowledged & !state == 0;
         truth.convict(!is_named && lost & !unknowable != 0, Verdict::UnnamedLoss);
         truth.convict(is_named && has_all && is_certain, Verdict::FalseAlarm);

@@ -214,7 +214,8 @@ impl World {
         match patience {
             Patience::Lasts => Some(!has_doubts && !is_barred),
             Patience::IsOver => {
-                (has_doubts && !unheard.any(Machine::is_reachable)).then_some(!is_barred)
+                (has_doubts && self.is_loose() && !unheard.any(Machine::is_reachable))
+                    .then_some(!is_barred)
             }
         }
     }

@@ -16,6 +16,7 @@ mod world;
 
 use std::time::Instant;
 
+use fleet_core::HomeMode;
 use fleet_types::AgentClass;
 use stateright::{Checker, Model, Property};
 
@@ -63,6 +64,8 @@ enum Mishap {
 #[derive(Clone, Copy, Debug)]
 struct Search {
     class: AgentClass,
+    /// Most searches have a loose HOME, whose agent can do all that another one can.
+    home: HomeMode,
     /// The steps with which each path begins. They count towards the bounds.
     first_steps: &'static [Step],
     writes: u8,
@@ -82,6 +85,7 @@ struct Search {
 
 const POWER_CUTS: Search = Search {
     class: AgentClass::Strict,
+    home: HomeMode::Loose,
     first_steps: &[],
     writes: 1,
     power_cuts: 2,
@@ -194,6 +198,13 @@ fn writes_outlast_power_cuts_and_wrong_calendars() {
 }
 
 #[test]
+fn with_the_defaults_no_fault_costs_an_acknowledged_write() {
+    for search in [POWER_CUTS, RESTARTS, UNCALLABLE] {
+        check(Search { home: HomeMode::Follow, feats: &[Feat::LosslessFailover], ..search });
+    }
+}
+
+#[test]
 fn writes_outlast_restarts_and_slow_calls() {
     check(RESTARTS);
 }
@@ -259,20 +270,20 @@ mod long {
 
     #[test]
     #[ignore = "slow: cargo xtask test --long"]
-    fn writes_outlast_two_power_cuts_and_a_disk_that_goes_back() {
+    fn slow_writes_outlast_two_power_cuts_and_a_disk_that_goes_back() {
         let feats = &[Feat::Return, Feat::NamedSetback];
         check(Search { power_cuts: 2, older_disks: &[0, 1], feats, ..QUIET });
     }
 
     #[test]
     #[ignore = "slow: cargo xtask test --long"]
-    fn two_writes_outlast_a_home_that_goes_back() {
+    fn slow_two_writes_outlast_a_home_that_goes_back() {
         check(Search { writes: 2, older_disks: &[0], ..QUIET });
     }
 
     #[test]
     #[ignore = "slow: cargo xtask test --long"]
-    fn two_writes_outlast_restarts_and_slow_calls() {
+    fn slow_two_writes_outlast_restarts_and_slow_calls() {
         check(Search { writes: 2, ..RESTARTS });
     }
 }

@@ -125,8 +125,12 @@ pub struct World {
 impl World {
     /// Returns a cluster with a new agent on node 0, after the search's first steps.
     pub fn new(search: &Search) -> Self {
-        let state =
-            Replica::found(Setting { rules: RULES, class: search.class, reads_epochs: true });
+        let state = Replica::found(Setting {
+            rules: RULES,
+            class: search.class,
+            home: search.home,
+            reads_epochs: true,
+        });
         let mut world = Self {
             state,
             machines: std::array::from_fn(|node| Machine {
@@ -155,6 +159,10 @@ impl World {
     pub fn commit(&mut self, operation: Operation) -> Option<()> {
         self.state = self.state.after(operation)?;
         Some(())
+    }
+
+    pub fn is_loose(&self) -> bool {
+        self.agent().spec.wants.home.mode() == fleet_core::HomeMode::Loose
     }
 
     pub fn has(&self, mistake: Mistake) -> bool {

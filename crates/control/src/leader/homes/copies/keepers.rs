@@ -1,7 +1,8 @@
 //! Chooses the nodes that keep copies of HOMEs.
 //!
 //! A keeper stays until it lacks room, lags, falls sick, or balance moves the copy. A new keeper
-//! must have room for the whole HOME. The newest copy tells the size of a HOME, but after a refusal
+//! must have room for the whole HOME. A drained node keeps copies while no other node can.
+//! The newest copy tells the size of a HOME, but after a refusal
 //! the agent's node measures the HOME.
 
 use std::{
@@ -91,15 +92,27 @@ impl<'a> Choice<'a, '_> {
 
     /// Returns whether a node may keep copies of HOMEs on `source`, if the node has the room.
     fn may_keep(&self, node: NodeId, source: NodeId) -> bool {
-        self.state.nodes().get(&node).is_some_and(|node| {
-            node.id != source
-                && node.status == NodeStatus::Active
-                && node.schedulable != Schedulable::Draining
-        })
+        node != source && is_up(self.state, node)
+    }
+
+    fn is_drained(&self, node: NodeId) -> bool {
+        self.state.nodes().get(&node).is_some_and(|it| it.schedulable == Schedulable::Draining)
+    }
+
+    /// Returns whether the held acknowledgements of an agent have waited for a node in vain.
+    fn has_failed(&self, node: NodeId, agent: &Agent) -> bool {
+        let Inner { succession, setbacks, .. } = self.known;
+        let is_present: bool = succession.chosen.get(&agent.id) == Some(&node);
+        is_present && setbacks.stuck.contains(&agent.id)
+            || succession.is_previous(&agent.id, node) && self.known.held(agent).is_some()
     }
 
     fn objection(&self, node: NodeId, agent: &Agent, source: NodeId) -> Option<Objection> {
         self.known.setbacks.ways.rate(self.state, agent, Some(source), node, self.now)
+    }
+
+    fn is_flawless(&self, node: NodeId, agent: &Agent, source: NodeId) -> bool {
+        !self.is_drained(node) && self.objection(node, agent, source).is_none()
     }
 
     /// Returns whether a node has a complete copy of an agent's HOME.
@@ -165,11 +178,15 @@ impl<'a> Choice<'a, '_> {
         let rank = |node: &NodeId| {
             let copies = self.orders.get(node).map_or(0, BTreeMap::len);
             let objection = self.objection(*node, agent, source);
-            (objection, present != Some(*node), keepers::rank(self.state, *node, copies))
+            // A node that can update the copy comes before the wish to empty a drained node.
+            let obstacle = objection.filter(|it| *it >= Objection::Unasked);
+            let flaws =
+                (obstacle, self.has_failed(*node, agent), self.is_drained(*node), objection);
+            (flaws, present != Some(*node), keepers::rank(self.state, *node, copies))
         };
         let emptiest = || nodes().filter(suits).min_by_key(rank);
         let preferred =
-            preferred.filter(|node| suits(node) && self.objection(*node, agent, source).is_none());
+            preferred.filter(|node| suits(node) && self.is_flawless(*node, agent, source));
         let next: Option<NodeId> = preferred.or_else(emptiest);
         // An old copy is better than none, and small changes may still fit.
         let staying: Option<NodeId> = present.filter(|it| self.has_copy(*it, agent));
@@ -201,7 +218,7 @@ impl<'a> Choice<'a, '_> {
             match chosen.copied().filter(suits).or_else(others) {
                 Some(keeper)
                     if !self.lacks_room(keeper, agent)
-                        && self.objection(keeper, agent, source).is_none() =>
+                        && self.is_flawless(keeper, agent, source) =>
                 {
                     self.appoint(keeper, agent, source);
                 }
@@ -261,7 +278,7 @@ impl<'a> Choice<'a, '_> {
             let agent = self.state.agent(id)?;
             let source = source(self.state, agent).filter(|source| *source != keeper)?;
             let can_serve = is_up(self.state, keeper)
-                && self.has_copy(keeper, agent)
+                && (self.has_copy(keeper, agent) || self.known.held(agent).is_some())
                 && !self.lacks_room(keeper, agent);
             can_serve.then(|| self.order_once(keeper, agent, source))?;
             Some((agent, keeper))

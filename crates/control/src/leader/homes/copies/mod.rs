@@ -10,7 +10,8 @@
 //! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents, and `succession.rs` replaces a
-//! keeper without a gap. `setbacks.rs` finds the keepers that lag.
+//! keeper without a gap. `setbacks.rs` finds the keepers that lag,
+//! and `held.rs` those that hang.
 //! `wishes.rs` follows the copies for planned moves, and `readers.rs` knows who may read a HOME.
 //! `losses.rs` awaits new reports after a loss, and `index.rs` finds the nodes of an agent.
 //! `orders.rs` builds and signs the orders that have changed.
@@ -19,6 +20,7 @@
 
 mod bursts;
 mod handover;
+mod held;
 mod histories;
 mod index;
 mod keepers;
@@ -115,6 +117,8 @@ struct Reported {
     /// Set if another node has lost HOMEs since the report.
     is_outdated: bool,
     homes: BTreeMap<AgentId, Vec<HomeReport>>,
+    /// Beginning of the latest round that is known to have changed any copy on the host.
+    last_round: Option<Instant>,
     /// The damaged HOMEs, with their generations.
     damaged: Vec<(AgentId, u64)>,
 }
@@ -262,8 +266,7 @@ impl Copies {
     pub fn keepers(&self, state: &State, agent: &Agent) -> Option<Vec<NodeId>> {
         let home = source(state, agent)?;
         let is_other = |node: &&fleet_core::Node| node.id != home && is_up(state, node.id);
-        let mut others = state.nodes().values().filter(is_other);
-        others.find(|node| node.schedulable != fleet_core::Schedulable::Draining)?;
+        state.nodes().values().find(is_other)?;
         Some(
             self.inner()
                 .with_orders
@@ -303,9 +306,11 @@ impl Copies {
                     .map(|it| (id.clone(), it.generation))
             })
             .collect();
-        let reported = Reported { at: Instant::now(), damaged, is_outdated: false, homes };
         let mut inner = self.inner();
         let last = inner.hosts.remove(&node);
+        let last_round = last.as_ref().and_then(|last| last.last_round_in(&homes));
+        let at = Instant::now();
+        let reported = Reported { at, damaged, is_outdated: false, homes, last_round };
         let is_news = last.as_ref().is_none_or(|last| last.outline().ne(reported.outline()));
         let none = BTreeMap::new();
         inner.with_files.update(node, last.as_ref().map_or(&none, |it| &it.homes), &reported.homes);

@@ -12,7 +12,6 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
-use tokio::time::Instant;
 
 use super::{Copies, Inner, Reported, keepers::source};
 
@@ -40,9 +39,8 @@ impl Inner {
         if !has_new_orders && named_for == self.named_for {
             return Vec::new();
         }
-        let open: Vec<&Node> = up().filter(|it| it.schedulable != Schedulable::Draining).collect();
         let without_keepers = |node: &Node| {
-            let are_available: bool = open.iter().any(|it| it.id != node.id);
+            let are_available: bool = up().any(|it| it.id != node.id);
             (node.id, Keepers { nodes: Vec::new(), are_available })
         };
         let mut named: BTreeMap<NodeId, Keepers> = up().map(without_keepers).collect();
@@ -104,14 +102,6 @@ impl Copies {
     /// Returns the keepers of the HOMEs on a node; none if this leader has not chosen them yet.
     pub(in crate::leader) fn keepers_for(&self, node: NodeId) -> Option<Keepers> {
         self.inner().keepers.get(&node).cloned()
-    }
-
-    /// Returns whether a keeper has yet to copy what an agent wrote until `since`, and asks the
-    /// keepers for new reports.
-    pub fn is_due(&self, state: &State, agent: &Agent, since: Instant) -> bool {
-        let Some(keepers) = self.keepers(state, agent) else { return false };
-        keepers.into_iter().for_each(|node| self.call(node));
-        !self.has_copy_since(agent, since.elapsed())
     }
 
     /// Returns whether a copy of an agent's present HOME is younger than `age`.

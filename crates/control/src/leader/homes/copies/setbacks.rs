@@ -18,7 +18,7 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
-use super::{BEHIND_MS, Copies, Inner, keepers::source};
+use super::{BEHIND_MS, Copies, Inner, held::WATCHED_MS, keepers::source};
 
 /// Time for which a copy may fail, or come too late for acknowledgements. It exceeds the time until
 /// a fence, so that a dead node gives its keepers no setbacks.
@@ -30,7 +30,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// Pause between two setbacks of slow keepers, because each new copy slows a busy network further.
 const SLOW_PAUSE: Duration = Duration::from_secs(3);
 /// Age up to which an uncopied acknowledgement, or a report, describes the present.
-const RECENT: Duration = Duration::from_secs(8);
+pub(super) const RECENT: Duration = Duration::from_secs(8);
 
 #[derive(Default)]
 pub(super) struct Setbacks {
@@ -38,6 +38,10 @@ pub(super) struct Setbacks {
     pub(super) ways: Ways,
     /// Time since which each keeper has lagged.
     lagging: BTreeMap<(AgentId, NodeId), Instant>,
+    /// Time since which the leader has seen acknowledgements wait for each keeper.
+    awaited: BTreeMap<(AgentId, NodeId), Instant>,
+    /// The agents whose keepers hang, as of the latest choice.
+    pub(super) stuck: BTreeSet<AgentId>,
     last_slow: Option<Instant>,
 }
 
@@ -54,7 +58,7 @@ impl Setbacks {
 
     /// Returns whether time alone can bring a setback.
     pub(super) fn are_pending(&self) -> bool {
-        !self.lagging.is_empty()
+        !self.lagging.is_empty() || !self.awaited.is_empty()
     }
 }
 
@@ -67,7 +71,9 @@ impl Inner {
     pub(super) fn shows_lag(&self, node: NodeId) -> bool {
         self.hosts.get(&node).into_iter().flat_map(|it| &it.homes).any(|(id, reports)| {
             reports.iter().any(|it| {
-                has_late_answers(it) || it.age_ms > BEHIND_MS && self.is_ordered(node, id)
+                has_late_answers(it)
+                    || it.held_ms >= WATCHED_MS
+                    || it.age_ms > BEHIND_MS && self.is_ordered(node, id)
             })
         })
     }
@@ -92,7 +98,8 @@ impl Inner {
         let is_old = u128::from(copy.age_ms) + host.at.elapsed().as_millis() > BEHIND_MS.into();
         match copy.problem.as_str() {
             "" if is_complete && is_late => Some(SLOW_MAX / 2),
-            "" => (is_old || !is_complete).then(|| self.time_for_copy(&agent.id)),
+            "" => (is_old || !is_complete || self.held(agent).is_some())
+                .then(|| self.time_for_copy(&agent.id)),
             // A busy agent would outrun each keeper, and `room.rs` replaces a full one.
             why if SourceError::ends_with_stop(why)
                 || self.rooms.has_refused(keeper, &agent.id) =>
@@ -103,8 +110,27 @@ impl Inner {
         }
     }
 
+    /// Gives setbacks to the keepers that hang while acknowledgements wait for them.
+    fn note_hanging(&mut self, state: &State) {
+        let earlier = std::mem::take(&mut self.setbacks.awaited);
+        self.setbacks.stuck.clear();
+        for (id, keeper) in &self.succession.chosen {
+            let is_awaited =
+                |it: &&Agent| self.held(it).is_some() && self.patience(it, *keeper).is_some();
+            let Some(agent) = state.agent(id).filter(is_awaited) else { continue };
+            let key = (id.clone(), *keeper);
+            let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
+            if self.hangs(agent, *keeper, since.elapsed()) {
+                self.setbacks.add(id, *keeper);
+                self.setbacks.stuck.insert(id.clone());
+            }
+            self.setbacks.awaited.insert(key, since);
+        }
+    }
+
     /// Gives setbacks to the keepers that have lagged for too long.
     pub(super) fn note_setbacks(&mut self, state: &State) {
+        self.note_hanging(state);
         let earlier = std::mem::take(&mut self.setbacks.lagging);
         let now: Timestamp = clock::cluster_now();
         self.setbacks.ways.expire(now);

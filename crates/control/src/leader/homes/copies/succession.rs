@@ -59,6 +59,11 @@ impl Succession {
         !self.previous.contains_key(agent) && !self.failed.contains_key(agent)
     }
 
+    /// Returns whether a node waits for its successor as the keeper of an agent.
+    pub(super) fn is_previous(&self, agent: &AgentId, node: NodeId) -> bool {
+        self.previous.get(agent).is_some_and(|it| it.node == node)
+    }
+
     /// Returns the agents whose previous keepers still have orders, with these keepers.
     pub(super) fn previous_keepers(&self) -> impl Iterator<Item = (&AgentId, NodeId)> {
         self.previous.iter().map(|(id, previous)| (id, previous.node))

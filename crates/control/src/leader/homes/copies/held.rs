@@ -1,0 +1,82 @@
+//! Finds the agents whose acknowledgements are held, and the keepers that hang.
+//!
+//! A hanging disk reports no error. So the leader waits for about as long as a further copy would
+//! take, and then names another keeper. The first keeper goes on meanwhile (`succession.rs`), and
+//! whichever is faster ends the wait. A keeper that finishes any round is only busy, and further
+//! copies would add to the load.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use fleet_core::{Agent, State};
+use fleet_proto::host::HomeReport;
+use fleet_types::{AgentId, NodeId};
+use tokio::time::Instant;
+
+use super::{Copies, Inner, LOOK, Reported, is_listed, setbacks::RECENT};
+
+/// Wait of an acknowledgement from which on the leader watches its keeper, in milliseconds.
+pub(super) const WATCHED_MS: u64 = 1_000;
+/// Time without a round after which a keeper of a small HOME hangs. The leader does not know the
+/// size of a HOME before its first copy.
+const ROUND_MAX: Duration = Duration::from_secs(3);
+const FIRST_COPY_MAX: Duration = Duration::from_secs(15);
+/// Number of bytes for which a round gets a further second.
+const BYTES_PER_SECOND: u64 = 32 << 20;
+
+impl Reported {
+    /// Returns the value of `last_round` for the next report of the host.
+    pub(super) fn last_round_in(
+        &self,
+        next: &BTreeMap<AgentId, Vec<HomeReport>>,
+    ) -> Option<Instant> {
+        let number = |it: &HomeReport| (it.generation, it.epoch, it.round);
+        let changed = next.iter().filter_map(|(id, reports)| {
+            let copy = reports.iter().find(|it| it.is_copy && it.generation > 0)?;
+            let mut earlier = self.homes.get(id).into_iter().flatten();
+            (!earlier.any(|it| it.is_copy && number(it) == number(copy))).then_some(copy.age_ms)
+        });
+        let began =
+            changed.min().and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
+        began.max(self.last_round)
+    }
+}
+
+impl Inner {
+    /// Returns for how long the node of an agent has held its acknowledgements; none if briefly.
+    pub(super) fn held(&self, agent: &Agent) -> Option<Duration> {
+        let host: &Reported = self.hosts.get(&agent.placement.as_ref()?.node)?;
+        let held_ms: u64 = host.homes.get(&agent.id)?.iter().map(|it| it.held_ms).max()?;
+        (held_ms >= WATCHED_MS && host.at.elapsed() < RECENT)
+            .then(|| Duration::from_millis(held_ms))
+    }
+
+    /// Returns whether a keeper hangs that the leader has `watched` for this long. Asks for the
+    /// reports that the next answer needs.
+    pub(super) fn hangs(&self, agent: &Agent, keeper: NodeId, watched: Duration) -> bool {
+        let Some(held) = self.held(agent) else { return false };
+        agent.placement.iter().map(|it| it.node).chain([keeper]).for_each(|node| self.call(node));
+        let bytes: u64 = self.of_name(&agent.id).map(|it| it.report.bytes).max().unwrap_or(0);
+        let (round_max, watched_min) = match is_listed(agent, keeper) {
+            true => (ROUND_MAX, LOOK),
+            // Each further keeper gets longer, so that one of them finishes however slow all are.
+            false => (FIRST_COPY_MAX, held / 2),
+        };
+        let last_round: Option<Instant> = self.hosts.get(&keeper).and_then(|it| it.last_round);
+        held >= round_max + Duration::from_secs(bytes / BYTES_PER_SECOND)
+            && watched >= watched_min
+            && last_round.is_none_or(|began| began.elapsed() >= ROUND_MAX)
+    }
+}
+
+impl Copies {
+    /// Returns the agents whose acknowledgements are held for `least` or longer, with the times.
+    pub fn held<'a>(&self, state: &'a State, least: Duration) -> Vec<(&'a Agent, Duration)> {
+        let inner: &Inner = &self.inner();
+        let homes = inner.hosts.values().flat_map(|host| &host.homes);
+        let names = homes.filter(|(_, reports)| reports.iter().any(|it| it.held_ms >= WATCHED_MS));
+        let agents: BTreeMap<&AgentId, &Agent> =
+            names.filter_map(|(id, _)| Some((id, state.agent(id)?))).collect();
+        let held = agents.into_values().filter_map(|agent| Some((agent, inner.held(agent)?)));
+        held.filter(|(_, held)| *held >= least).collect()
+    }
+}
