@@ -21,16 +21,16 @@ const RELEASED: &[u8] = include_bytes!("../../../cluster-tests/fixtures/api-2d8e
 /// along. Each public name has an upgrade step in the changelog. Empty the list after a release.
 const REMOVED: &[&str] = &[
     "fleet.internal.host.v1.AgentHostService.TailLogs",
+    "fleet.internal.host.v1.CheckPathResponse.copied_generation",
     "fleet.internal.host.v1.CheckPathResponse.passes_errors",
     "fleet.internal.host.v1.FindAgentResponse.is_moving",
     "fleet.internal.lease.v1.RenewRequest.holds_answers",
     "fleet.internal.lease.v1.RenewRequest.overdue_agents",
     "fleet.internal.lease.v1.RenewRequest.uncopied_agents",
-    "fleet.internal.host.v1.CheckPathResponse.copied_generation",
-    "fleet.internal.storage.v1.HttpRequest.accepted_by_generation",
     "fleet.internal.lease.v1.RenewResponse.hold_answers",
     "fleet.internal.lease.v1.RenewResponse.is_doubted",
     "fleet.internal.raft.v1.RequestVoteRequest.leadership_transfer",
+    "fleet.internal.storage.v1.HttpRequest.accepted_by_generation",
     "fleet.v1.ClusterService.SeparateFleets",
     "fleet.v1.ClusterService.SetCompatibility",
     "fleet.v1.ClusterStatus.compatibility",

@@ -3,7 +3,18 @@
 use super::Tally;
 
 /// The excuses with their ceilings for 10,000 worlds, which lie about a third above today's counts.
-const CEILINGS: [(&str, u64); 0] = [];
+const CEILINGS: [(&str, u64); 10] = [
+    ("a wait, because the log cannot know that the agent never ran", 6),
+    ("a named choice between two lines with acknowledged writes", 1),
+    ("an acknowledgement of a node that was told to be alone", 13),
+    ("an alarm for a HOME that lost unacknowledged writes", 13),
+    ("an alarm for a sticky agent", 2_300),
+    ("an alarm for an empty list", 120),
+    ("an alarm without the HOME and the listed copies", 27),
+    ("no node in reach knew that a disk went back", 1_000),
+    ("only the operator's consent names a sticky agent's loss", 21),
+    ("the HOME that went back was left before its copy returned", 5),
+];
 const CEILING_WORLDS: u64 = 10_000;
 
 impl Tally {

@@ -119,7 +119,9 @@ fn a_request_stays_unchanged_until_the_agent_has_answered_and_nothing_overtakes_
             assert_eq!(post(bed, 1, "/in/x", &"x".repeat(70_000)).await, 200);
             let requests = port.requests();
             let [plain, .., stored, next, large] = &requests[..] else { panic!() };
-            assert_eq!((stored.method(), stored.headers()), (plain.method(), plain.headers()));
+            let mut headers = stored.headers().clone();
+            assert!(headers.remove("fleet-stored").is_some());
+            assert_eq!((stored.method(), &headers), (plain.method(), plain.headers()));
             assert_eq!(stored.uri(), "/in/x?a=b%20c&a=+");
             assert_eq!(stored.body(), plain.body());
             assert_eq!((next.body().as_str(), large.body().len()), ("next", 70_000));
