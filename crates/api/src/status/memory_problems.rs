@@ -163,7 +163,7 @@ fn of_places(state: &State, observed: &Observed, node: &Node) -> Option<Problem>
         more => format!(" and {more} more"),
     };
     let message: String = format!(
-        "node {} ({}) has no memory for a further start, so calls to {first}{more} have waited for over 10 s",
+        "node {} ({}) has no memory for the start of {first}{more}, so calls have waited for over 10 s",
         node.id, node.name
     );
     let action: &str =

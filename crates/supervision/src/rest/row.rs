@@ -98,6 +98,8 @@ pub enum Event {
     CallBegan,
     /// A call has ended, or its caller has given up.
     CallEnded,
+    /// A job needs the agent that has no process. The job waits for the start like a call.
+    JobDue,
     /// The driver knows no obstacle to a sleep.
     MaySleep,
     /// The agent does not sleep or end after all, and can take calls.
@@ -204,6 +206,14 @@ pub(super) struct Row {
     pub(super) computed_ms: u64,
     /// Time of the first call that has found the agent without a process.
     pub(super) called_ms: Option<u64>,
+    /// True while a job waits for the agent's start.
+    has_due_job: bool,
+    /// Time at which the agent got its place.
+    pub(super) placed_ms: u64,
+    /// Latest time at which a full node could have ended the agent.
+    pub(super) idle_moment_ms: u64,
+    /// Time at which the process last refused to end or to sleep.
+    pub(super) refused_ms: Option<u64>,
     /// Time before which the agent does not end even on a full node.
     pub(super) kept_until_ms: u64,
     pub(super) no_sleep_until_ms: u64,
@@ -233,7 +243,10 @@ impl Row {
                 self.reads = 0;
             }
             if state == State::Off {
-                self.called_ms = None;
+                (self.called_ms, self.has_due_job) = (None, false);
+            }
+            if state == State::Starting {
+                self.placed_ms = now_ms;
             }
             self.state = state;
             (self.is_frozen, self.switch_ms) = (false, None);
@@ -319,12 +332,16 @@ impl Row {
             (State::Off | State::Ending, Event::Ended(_)) if self.calls == 0 => State::Stopped,
             (State::Off | State::Ending, Event::Ended(_))
             | (State::Off | State::Stopped, Event::NeedsPlace(_))
-            | (State::Stopped, Event::CallBegan) => State::Queued,
+            | (State::Stopped, Event::CallBegan | Event::JobDue) => State::Queued,
             (unchanged, _) => unchanged,
         };
         self.enter(next, now_ms);
-        if self.calls > 0 && matches!(next, State::Queued | State::Starting) {
+        let is_awaited: bool = self.calls > 0 || self.has_due_job;
+        if is_awaited && matches!(next, State::Queued | State::Starting) {
             self.called_ms.get_or_insert(now_ms);
+        } else if next == State::Queued {
+            // All callers have given up, so the start loses its rank and its claim.
+            self.called_ms = None;
         }
     }
 
@@ -333,7 +350,9 @@ impl Row {
         match event {
             Event::Up(profile) if matches!(self.state, State::Off | State::Starting) => {
                 let calls: usize = self.calls;
-                *self = Self { profile, calls, is_wanted: calls > 0, ..Self::new(now_ms) };
+                let placed_ms: u64 = if self.has_place() { self.placed_ms } else { now_ms };
+                let is_wanted: bool = calls > 0;
+                *self = Self { profile, calls, is_wanted, placed_ms, ..Self::new(now_ms) };
             }
             Event::Up(profile) => self.profile = profile,
             Event::CallBegan => {
@@ -343,7 +362,11 @@ impl Row {
                 (self.calls, self.is_wanted, self.busy_ms) = (self.calls + 1, true, now_ms);
             }
             Event::CallEnded => (self.calls, self.busy_ms) = (self.calls.saturating_sub(1), now_ms),
+            Event::JobDue => {
+                self.has_due_job = matches!(self.state, State::Stopped | State::Queued)
+            }
             Event::Refused => {
+                self.refused_ms = Some(now_ms);
                 self.no_sleep_until_ms = now_ms.saturating_add(rules.idle_after_ms / 2);
                 self.keep(REFUSED_MS.min(rules.idle_after_ms / 2), now_ms);
             }

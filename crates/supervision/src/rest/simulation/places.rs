@@ -1,4 +1,7 @@
 //! Drives the table with stoppers of three fleets, of which only a few fit the node at a time.
+//!
+//! In some worlds, the calls of one fleet never end. In others, a giant needs most of the node, and
+//! must start although small agents come and go, or can never start and must block nobody.
 
 use super::*;
 
@@ -6,12 +9,17 @@ const STOPPERS: u64 = 30;
 const ROOM_BYTES: u64 = 1_000 * MIB;
 /// Longest wait for a place, in a burst that calls every agent.
 const PLACE_WAIT_MS_MAX: u64 = 600_000;
+/// The fleet and the place of an agent that needs most of the node.
+const GIANT: (u64, u64) = (3, 800 * MIB);
+/// The same for an agent whose call never ends, and beside which the giant does not fit.
+const SERVER: (u64, u64) = (4, 250 * MIB);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Slip {
     PlacesAreTooSmall,
     CallsAreNotCounted,
     AllAreOneFleet,
+    GivingUpIsNotTold,
 }
 
 #[derive(Default)]
@@ -30,8 +38,8 @@ struct Node {
     dice: Dice,
     now_ms: u64,
     slip: Option<Slip>,
-    /// True if the calls for fleet 0 never end.
-    has_hog: bool,
+    /// The fleet whose calls never end.
+    hog: Option<u64>,
 }
 
 impl Node {
@@ -48,8 +56,24 @@ impl Node {
             };
             (table.add(0), Member { stopper, ..Member::default() })
         };
-        let members = (0..STOPPERS).map(member).collect();
-        Self { table, members, dice, now_ms: 0, slip, has_hog: seed % 2 == 1 }
+        let mut members: BTreeMap<Key, Member> = (0..STOPPERS).map(member).collect();
+        let (hog, further): (Option<u64>, &[(u64, u64)]) = match seed % 4 {
+            0 => (None, &[GIANT]),
+            2 => (Some(SERVER.0), &[GIANT, SERVER]),
+            _ => (Some(0), &[]),
+        };
+        for (fleet, place_bytes) in further.iter().copied() {
+            let stopper =
+                Stopper { idle_after_ms: 60_000, place_bytes, fleet, has_obstacle: false };
+            members.insert(table.add(0), Member { stopper, ..Member::default() });
+        }
+        Self { table, members, dice, now_ms: 0, slip, hog }
+    }
+
+    /// Returns whether an agent may lack its place for ever, because of calls that never end.
+    fn is_hopeless(&self, member: &Member) -> bool {
+        let fleet: u64 = member.stopper.fleet;
+        self.hog == Some(0) && fleet == 0 || self.hog.is_some() && fleet == GIANT.0
     }
 
     fn publish(&mut self, actions: Vec<Action>) {
@@ -88,14 +112,19 @@ impl Node {
     }
 
     fn call(&mut self, key: Key, is_burst: bool) -> Option<Event> {
+        let is_hopeless: bool = self.is_hopeless(&self.members[&key]);
         let (member, dice) = (self.members.get_mut(&key).unwrap(), &mut self.dice);
-        let is_hog: bool = self.has_hog && member.stopper.fleet == 0;
+        let is_hog: bool = self.hog == Some(member.stopper.fleet);
         match &mut member.call {
             None if is_hog && self.now_ms > TICK_MS
                 || !is_hog && (is_burst || dice.below(400) == 0) =>
             {
                 member.call = Some((self.now_ms, if is_hog { u64::MAX } else { dice.below(12) }));
                 Some(Event::CallBegan)
+            }
+            Some(_) if is_hopeless && !is_hog && !member.is_served && dice.below(1_500) == 0 => {
+                member.call = None;
+                (self.slip != Some(Slip::GivingUpIsNotTold)).then_some(Event::CallEnded)
             }
             Some((_, 0)) if member.is_served => {
                 (member.call, member.is_served) = (None, false);
@@ -118,12 +147,14 @@ impl Node {
         }
         for (key, member) in &self.members {
             let since_ms: Option<u64> = member.call.filter(|_| !member.is_served).map(|it| it.0);
-            let is_hog: bool = self.has_hog && member.stopper.fleet == 0;
-            let is_late = |since_ms: u64| !is_hog && self.now_ms - since_ms > PLACE_WAIT_MS_MAX;
+            let is_late = |since_ms: u64| self.now_ms - since_ms > PLACE_WAIT_MS_MAX;
+            let view: View = self.table.view(*key, self.now_ms);
+            let ranks_as_call: bool = view.state == State::Queued && view.called_for_ms.is_some();
             let faults = [
-                (member.told != self.table.view(*key, self.now_ms).state, "change not published"),
+                (member.told != view.state, "change not published"),
+                (ranks_as_call && member.call.is_none(), "waits for nobody"),
                 (member.is_served && !member.told.takes_calls(), "ended during a call"),
-                (since_ms.is_some_and(is_late), "never starts"),
+                (since_ms.is_some_and(is_late) && !self.is_hopeless(member), "never starts"),
             ];
             faults.iter().find(|it| it.0).map_or(Ok(()), |it| Err(it.1))?;
         }
@@ -163,6 +194,7 @@ fn the_simulation_of_places_notices_each_planted_mistake() {
         (Slip::PlacesAreTooSmall, "out of memory"),
         (Slip::CallsAreNotCounted, "ended during a call"),
         (Slip::AllAreOneFleet, "never starts"),
+        (Slip::GivingUpIsNotTold, "waits for nobody"),
     ] {
         let found = (0..24).find_map(|seed| Node::new(seed, Some(slip)).run().err());
         assert_eq!(found, Some(fault), "{slip:?}");
@@ -190,4 +222,107 @@ fn a_full_node_ends_the_longest_idle_agent_and_serves_calls_in_order() {
     let waiting = |states: [State; 5]| [2, 3, 4].map(|index| states[index] == State::Queued);
     assert_eq!(waiting(step(1, Event::Ended(stopper), 9_003)), [true, true, false]);
     assert_eq!(waiting(step(0, Event::Ended(stopper), 9_004)), [true, false, false]);
+}
+
+/// A node with 24 bytes of room, and resting agents of one fleet each.
+struct Scene {
+    table: Table,
+    agents: Vec<(Key, Stopper)>,
+    now_ms: u64,
+}
+
+impl Scene {
+    fn new(places: &[u64]) -> Self {
+        let mut table = Table::new(Rules::new(10_000, 2));
+        table.set_room(24);
+        let add = |(fleet, place_bytes): (u64, u64)| {
+            let stopper =
+                Stopper { idle_after_ms: 300_000, place_bytes, fleet, has_obstacle: false };
+            let key: Key = table.add(0);
+            drop(table.on(key, Event::Ended(stopper), 0));
+            (key, stopper)
+        };
+        let agents = (0..).zip(places.iter().copied()).map(add).collect();
+        Self { table, agents, now_ms: 0 }
+    }
+
+    fn view(&self, agent: usize) -> View {
+        self.table.view(self.agents[agent].0, self.now_ms)
+    }
+
+    fn on(&mut self, agent: usize, event: Event) -> State {
+        self.now_ms += 1;
+        drop(self.table.on(self.agents[agent].0, event, self.now_ms));
+        self.view(agent).state
+    }
+
+    /// Starts an agent for a call, which stays open.
+    fn serve(&mut self, agent: usize) {
+        assert_eq!(self.on(agent, Event::CallBegan), State::Starting);
+        let stopper: Option<Stopper> = Some(self.agents[agent].1);
+        self.on(agent, Event::Up(Profile { stopper, ..Profile::default() }));
+    }
+
+    fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds * 1_000 / TICK_MS {
+            self.now_ms += TICK_MS;
+            drop(self.table.tick(&BTreeMap::new(), self.now_ms));
+        }
+    }
+}
+
+#[test]
+fn a_start_passes_a_call_at_once_if_that_delays_nothing_and_later_if_the_call_is_blocked() {
+    let (busy, large, small, medium) = (0, 1, 2, 3);
+    let mut scene = Scene::new(&[13, 20, 1, 6]);
+    scene.serve(busy);
+    assert_eq!(scene.on(large, Event::CallBegan), State::Queued);
+    scene.serve(small);
+    assert_eq!(scene.on(medium, Event::CallBegan), State::Queued);
+    scene.pass(29);
+    assert_eq!(scene.view(medium).state, State::Queued, "the busy agent may end soon");
+    scene.pass(2);
+    assert_eq!(scene.view(medium).state, State::Starting);
+    scene.on(small, Event::CallEnded);
+    scene.pass(10);
+    assert!(scene.view(small).state.takes_calls(), "its end would help nobody");
+}
+
+#[test]
+fn an_abandoned_start_holds_nothing_but_a_job_keeps_its_rank() {
+    let (busy, large, idle, medium) = (0, 1, 2, 3);
+    let mut scene = Scene::new(&[13, 20, 1, 6]);
+    scene.serve(busy);
+    scene.serve(idle);
+    scene.on(large, Event::CallBegan);
+    scene.on(large, Event::CallEnded);
+    scene.on(idle, Event::CallEnded);
+    scene.pass(5);
+    assert_eq!(scene.view(large).called_for_ms, None);
+    assert!(scene.view(idle).state.takes_calls());
+    scene.serve(medium);
+
+    let mut scene = Scene::new(&[13, 20, 1, 6]);
+    scene.serve(busy);
+    for event in [Event::JobDue, Event::CallBegan, Event::CallEnded] {
+        scene.on(large, event);
+    }
+    assert_eq!(scene.on(medium, Event::CallBegan), State::Queued);
+}
+
+#[test]
+fn an_agent_that_keeps_refusing_to_end_counts_as_busy() {
+    let (refusing, large, medium) = (0, 1, 2);
+    let mut scene = Scene::new(&[13, 20, 6]);
+    scene.serve(refusing);
+    scene.on(refusing, Event::CallEnded);
+    scene.on(large, Event::CallBegan);
+    assert_eq!(scene.on(medium, Event::CallBegan), State::Queued);
+    for _ in 0..35 {
+        scene.pass(1);
+        if scene.view(refusing).state == State::Ending {
+            scene.on(refusing, Event::Refused);
+        }
+    }
+    assert_eq!(scene.view(medium).state, State::Starting);
 }
