@@ -20,7 +20,7 @@ use std::{
 };
 
 use fleet_proto::resource::SOCKET_PREFIX;
-use fleet_types::AgentId;
+use fleet_types::{AgentId, share};
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri,
     header::{CONNECTION, HOST, HeaderName, SEC_WEBSOCKET_KEY, UPGRADE},
@@ -46,7 +46,7 @@ use super::{
 };
 use crate::backend::Connection;
 
-/// Most WebSockets of this entry.
+/// Most WebSockets of this entry, without the reserve for fleets that have few.
 const SOCKETS_MAX: usize = 2_048;
 /// Most WebSockets of one machine at this entry.
 const MACHINE_SOCKETS_MAX: usize = 128;
@@ -178,7 +178,9 @@ impl Sockets {
         {
             return Err(StatusCode::TOO_MANY_REQUESTS);
         }
-        if open.len() >= SOCKETS_MAX {
+        let of_fleet =
+            open.iter().filter_map(Weak::upgrade).filter(|it| it.1.fleet == pair.1.fleet);
+        if !share::has_room(SOCKETS_MAX, open.len() + 1, of_fleet.count() + 1) {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
         let counted: Arc<Pair> = Arc::new(pair);
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn no_machine_takes_all_the_room() {
+    fn no_machine_and_no_fleet_takes_all_the_room() {
         let sockets = Sockets::default();
         let count = |machine: usize, agent: usize| {
             let address = IpAddr::from([192, 0, 2, u8::try_from(machine).unwrap()]);
@@ -276,7 +278,12 @@ mod tests {
         assert_eq!(open.len(), SOCKETS_MAX);
         assert_eq!(count(200, 0), Err(StatusCode::SERVICE_UNAVAILABLE));
         open.swap_remove(0);
-        assert!(count(0, 0).is_ok());
+        open.push(count(0, 0).unwrap());
+        let of_other_fleet = |number: u8| {
+            sockets.count((IpAddr::from([198, 51, 100, number]), "g/a".parse().unwrap())).ok()
+        };
+        open.extend((0..100).filter_map(of_other_fleet));
+        assert_eq!(open.len(), SOCKETS_MAX + share::assured(SOCKETS_MAX));
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 //! # Guarantees
 //! - No agent can change an entry, because the files lie in the node's private data directory.
 //! - No call waits for the disk. Entries wait in a queue, which a task and each reader write out.
+//! - A fleet that fills the queue costs a quiet fleet no entry.
 //! - The log has no argument and no result.
 //!
 //! `finder.rs` finds the calls in an answer, and `store.rs` has the files.
@@ -11,6 +12,7 @@ mod finder;
 mod store;
 
 use std::{
+    collections::BTreeMap,
     io,
     path::PathBuf,
     sync::{Arc, Mutex},
@@ -20,7 +22,7 @@ use fleet_proto::host::{
     ReadActionsRequest, ReadActionsResponse, action_log_service_server::ActionLogService,
 };
 use fleet_runtime::clock;
-use fleet_types::AgentId;
+use fleet_types::{AgentId, FleetName, share};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::{sync::Notify, task::spawn_blocking};
@@ -33,7 +35,8 @@ use super::Entry;
 /// Most characters of a tool's name in the log.
 const TOOL_LETTERS_MAX: usize = 128;
 
-/// Memory from which the queue takes no more, while it waits for a slow disk.
+/// Memory from which the queue takes only the entries of quiet fleets, while it waits for a slow
+/// disk.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// Memory that an item of the queue takes at least, about.
@@ -46,6 +49,22 @@ type Lines = Box<dyn FnOnce() -> Vec<Line> + Send>;
 struct Queue {
     waiting: Vec<(AgentId, Lines)>,
     bytes: usize,
+    fleet_bytes: BTreeMap<FleetName, usize>,
+}
+
+impl Queue {
+    /// Adds an item that takes `bytes` of memory. Returns false if the agent's fleet has no room.
+    fn push(&mut self, agent: &AgentId, bytes: usize, lines: Lines) -> bool {
+        let own: &mut usize = self.fleet_bytes.entry(agent.fleet.clone()).or_default();
+        // The item itself does not count, because a single one may exceed a fleet's share.
+        let has_room: bool = share::has_room(QUEUE_BYTES_MAX, self.bytes, *own);
+        if has_room {
+            *own += bytes;
+            self.bytes += bytes;
+            self.waiting.push((agent.clone(), lines));
+        }
+        has_room
+    }
 }
 
 /// The log of all agents of this node.
@@ -127,9 +146,7 @@ impl Recorder {
     /// Queues lines. `bytes` is the memory that `lines` holds beyond its usual size.
     fn queue(&self, bytes: usize, lines: Lines) {
         let mut queue = self.log.queue.lock().expect("no holder panics");
-        if queue.bytes < QUEUE_BYTES_MAX {
-            queue.bytes += WAITING_BYTES + bytes;
-            queue.waiting.push((self.agent.clone(), lines));
+        if queue.push(&self.agent, WAITING_BYTES + bytes, lines) {
             self.log.queued.notify_one();
         } else {
             tracing::warn!(agent = %self.agent, "actions were not logged, because the disk is slow");
@@ -173,5 +190,20 @@ impl ActionLogService for Entry {
         let read = move || log.flush_and(|store| store.read(request.get_ref()));
         let answer = spawn_blocking(read).await.map_err(io::Error::other)?;
         answer.map(Response::new).map_err(|error| Status::data_loss(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fleet_that_fills_the_queue_leaves_other_fleets_their_shares() {
+        let mut queue = Queue::default();
+        let mut fill = |agent: &str| {
+            let agent: AgentId = agent.parse().unwrap();
+            (0..1_000).take_while(|_| queue.push(&agent, 256 << 10, Box::new(Vec::new))).count()
+        };
+        assert_eq!([fill("f/a"), fill("f/b"), fill("g/a"), fill("h/a")], [257, 0, 5, 5]);
     }
 }
