@@ -9379,12 +9379,15 @@ pub struct ReadLoadResponse {
     /// A disk that files of other programs have filled, in words.
     #[prost(string, optional, tag = "4")]
     pub full_disk: ::core::option::Option<::prost::alloc::string::String>,
-    /// Median duration of the latest syncs in the data directory, in milliseconds.
+    /// Median duration of the latest syncs on the slowest disk, in milliseconds.
     #[prost(uint64, optional, tag = "5")]
     pub sync_ms: ::core::option::Option<u64>,
     /// The data directory and the folder of the HOMEs.
     #[prost(message, repeated, tag = "6")]
     pub folders: ::prost::alloc::vec::Vec<super::super::super::v1::NodeFolder>,
+    /// True if that disk is the one of the HOMEs, and not that of the data directory.
+    #[prost(bool, tag = "7")]
+    pub are_homes_slowest: bool,
 }
 impl ::prost::Name for ReadLoadResponse {
     const NAME: &'static str = "ReadLoadResponse";

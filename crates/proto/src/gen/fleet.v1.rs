@@ -12357,6 +12357,12 @@ pub struct DrainNodeRequest {
     /// If true, the drain waits neither for idle moments nor for tasks, until another node leads.
     #[prost(bool, tag = "260")]
     pub interrupt_now: bool,
+    /// If true, more than `moves_at_once` agents move at the same time while their moves are quick,
+    /// until another node leads.
+    ///
+    /// Each agent that has just moved within 5 seconds lets one more similar agent move.
+    #[prost(bool, tag = "261")]
+    pub speed_up: bool,
 }
 impl ::prost::Name for DrainNodeRequest {
     const NAME: &'static str = "DrainNodeRequest";
