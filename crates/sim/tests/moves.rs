@@ -15,7 +15,7 @@ fn every_promise_holds() {
     for cause in ["from sick nodes", "of failing agents", "for drains", "for balance"] {
         assert!(tally.0.contains_key(format!("moves {cause}").as_str()), "{cause}: {tally:?}");
     }
-    assert!(tally.0.contains_key("bans"), "{tally:?}");
+    assert!(tally.0.contains_key("bans") && tally.0.contains_key("stalled moves"), "{tally:?}");
 }
 
 #[test]
@@ -26,6 +26,7 @@ fn every_planted_mistake_is_found() {
             Mistake::ForgetsFailures => "a failing agent finds a node on which it serves",
             Mistake::TrustsSilence => "only a node that fails agents gets a ban",
             Mistake::CountsByCalendar => "only a lasting failure moves an agent",
+            Mistake::AwaitsFailingCopies => "a move that cannot begin holds no other up",
         };
         let breaks = |seed| run(seed, Some(mistake)).is_err_and(|it| it.promise == promise);
         assert!((0..1_000).any(breaks), "{mistake:?} was not found");

@@ -196,7 +196,9 @@ impl NodeService for Api {
         let r = request.into_inner();
         let drain = Drain { moves_max: r.moves_at_once, deadline: deadline(&r)? };
         let schedulable = Schedulable::Draining;
-        self.observed.turns.hurry_drain(self.node_id("name", &r.name).await?, r.interrupt_now);
+        let id: NodeId = self.node_id("name", &r.name).await?;
+        self.observed.turns.hurry_drain(id, r.interrupt_now);
+        self.observed.moves.let_drain_speed_up(id, r.speed_up);
         let node = self.schedule(&r.name, &r.request_id, &r, schedulable, Some(drain)).await?;
         Ok(Response::new(DrainNodeResponse { node }))
     }

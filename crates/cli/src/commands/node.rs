@@ -64,9 +64,10 @@ pub enum Node {
     Drain {
         /// Name or number of the node
         node: String,
-        /// Number of agents that may move at the same time; 0 for all
-        #[arg(long, default_value_t = 8, value_name = "COUNT")]
-        at_once: u32,
+        /// Number of agents that may move at the same time; 0 for all [default: 8, and more while
+        /// the other nodes start them within seconds]
+        #[arg(long, value_name = "COUNT")]
+        at_once: Option<u32>,
         /// Stop the remaining agents after this time, even if no other node has room [default:
         /// never]
         ///
@@ -276,10 +277,13 @@ async fn get(client: &Client, node: &str) -> Result<GetNodeResponse> {
     Ok(call!(client, NodeServiceClient::get_node, request).await?)
 }
 
+/// Number of agents with which a drain begins, unless the operator states a pace.
+const DRAIN_PACE: u32 = 8;
+
 async fn drain(
     client: &Client,
     node: &str,
-    at_once: u32,
+    at_once: Option<u32>,
     deadline: Option<u64>,
     interrupt_now: bool,
     wait: Wait,
@@ -288,7 +292,8 @@ async fn drain(
     let request = DrainNodeRequest {
         name: node_name(node),
         request_id: request_id(),
-        moves_at_once: at_once,
+        moves_at_once: at_once.unwrap_or(DRAIN_PACE),
+        speed_up: at_once.is_none(),
         interrupt_now,
         deadline: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
     };

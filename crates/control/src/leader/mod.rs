@@ -25,7 +25,7 @@ pub mod tasks;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-pub use agents::{hosts::observations::Observed, moves::count_moving};
+pub use agents::{hosts::observations::Observed, ongoing::count_moving};
 pub use cluster::healing::Remedies;
 use fleet_client::Identity;
 use fleet_core::State;

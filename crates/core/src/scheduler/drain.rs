@@ -3,17 +3,21 @@
 //! Agents leave in the order of their priority, and only as many at the same time as the drain
 //! allows. Before the deadline, an agent leaves only if another node has room for it, because an
 //! agent on a drained node is better than an agent on no node.
+//!
+//! A fixed pace makes a large drain slow, because each batch waits for the loops of the leader. So
+//! a drain may speed up: each agent that has just moved quickly lets one more agent of its kind
+//! move. The pace then doubles until the starts queue up on the next nodes, and are no longer quick.
 
 use alloc::vec::Vec;
 
-use fleet_types::{Timestamp, limits::EVICTIONS_MAX};
+use fleet_types::{NodeId, Timestamp, limits::EVICTIONS_MAX};
 
 use crate::{
     model::{Agent, Cause, Lifecycle, Node, NodeStatus, Schedulable},
     scheduler::{
         by_priority,
-        moves::{Goal, Planning, Wait},
-        rebalance::{Arriving, is_leaving},
+        moves::{Facts, Goal, Planning, Wait},
+        rebalance::is_leaving,
     },
     state::State,
 };
@@ -40,20 +44,50 @@ pub(super) fn end_overdue(planning: &mut Planning<'_>, state: &State, now: Times
     }
 }
 
+/// Returns whether the move of one agent shows how long that of the other will take.
+fn are_alike(one: &Agent, other: &Agent) -> bool {
+    one.desired == other.desired
+        && one.spec.runtime == other.spec.runtime
+        && one.spec.command == other.spec.command
+        && one.spec.setup == other.spec.setup
+}
+
+/// Counts the agents that have just left a node quickly, with one example of each kind.
+fn count_quick<'a>(state: &'a State, facts: &Facts<'_>, node: NodeId) -> Vec<(&'a Agent, usize)> {
+    let mut kinds: Vec<(&Agent, usize)> = Vec::new();
+    let of_node = facts.quick.iter().filter(|(from, _)| *from == node);
+    for agent in of_node.filter_map(|(_, id)| state.agent(id)) {
+        match kinds.iter_mut().find(|(example, _)| are_alike(example, agent)) {
+            Some((_, count)) => *count += 1,
+            None => kinds.push((agent, 1)),
+        }
+    }
+    kinds
+}
+
 /// Asks for as many moves as the pace of each drain allows.
-pub(super) fn ask_for_moves(planning: &mut Planning<'_>, state: &State, arriving: &Arriving) {
+pub(super) fn ask_for_moves(planning: &mut Planning<'_>, state: &State, facts: &Facts<'_>) {
     for node in drained_nodes(state) {
         let pace = node.drain.unwrap_or_default();
         let (going, staying): (Vec<&Agent>, Vec<&Agent>) =
             live_agents(state, node).partition(|it| is_leaving(it) || planning.has_move(it));
         let most: usize = if pace.moves_max == 0 { usize::MAX } else { pace.moves_max as usize };
-        let moving: usize = going.len() + arriving.get(&node.id).copied().unwrap_or(0);
-        let mut free: usize = most.saturating_sub(moving).min(EVICTIONS_MAX);
+        let moving: usize = going.iter().filter(|it| !planning.is_stalled(it)).count()
+            + facts.arriving.get(&node.id).copied().unwrap_or(0);
+        let quick: Vec<(&Agent, usize)> = count_quick(state, facts, node.id);
+        let free_for = |agent: &Agent| {
+            let further = quick.iter().find(|it| are_alike(it.0, agent)).map_or(0, |it| it.1);
+            most.saturating_add(further).saturating_sub(moving).min(EVICTIONS_MAX)
+        };
+        let (mut planned, mut is_at_pace): (usize, bool) = (0, false);
         for agent in by_priority(staying.into_iter()) {
-            if free == 0 {
+            let is_stalled: bool = planning.is_stalled(agent);
+            // A quick kind must not pass a slow one, because it could take the last room.
+            is_at_pace = is_at_pace || !is_stalled && planned >= free_for(agent);
+            if is_at_pace && !is_stalled {
                 planning.add_wait(Cause::Drain, agent, Wait::Pace);
             } else if planning.ask(Cause::Drain, agent, Goal::Any, &[]) {
-                free -= 1;
+                planned += 1;
             }
         }
     }

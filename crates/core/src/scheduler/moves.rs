@@ -12,6 +12,8 @@
 //! - An agent has at most one move, and all moves together fit their nodes.
 //! - No agent goes to a node that may be lost.
 //! - The balance moves nothing beside other moves, or while a moved agent fails.
+//! - A stalled move does not count towards any pace. If its copy fails, the move gets only the room
+//!   that is left, and does not hold the balance either.
 //! - The plan names each other request that waits, with the reason.
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -24,7 +26,8 @@ use crate::{
     scheduler::{
         drain,
         planner::Planner,
-        rebalance::{self, Arriving, Progress, eviction, is_leaving},
+        preparation::{Obstacle, Preparations},
+        rebalance::{self, Arriving, Progress, eviction, is_leaving, may_receive},
     },
     state::State,
 };
@@ -86,6 +89,10 @@ pub struct Facts<'a> {
     pub failures: &'a Failures,
     /// The agents that have left each node, and are not up elsewhere yet.
     pub arriving: &'a Arriving,
+    /// The agents that have just moved quickly, each after a node whose drain may speed up.
+    pub quick: &'a [(NodeId, AgentId)],
+    /// The moves of the last plan that have not begun.
+    pub preparations: &'a Preparations,
     /// The progress of the balance; none unless the balance is due.
     pub balance: Option<&'a Progress>,
 }
@@ -99,8 +106,18 @@ impl<'a> Facts<'a> {
             holds_balance: false,
             spared: BTreeSet::new(),
         };
-        let doubtful = &|_: &Agent| Vec::new();
-        Self { now, silent: &[], doubtful, sick: &[], failures: &NONE, arriving, balance: None }
+        static UNPREPARED: Preparations = Preparations::new();
+        Self {
+            now,
+            silent: &[],
+            doubtful: &|_: &Agent| Vec::new(),
+            sick: &[],
+            failures: &NONE,
+            arriving,
+            quick: &[],
+            preparations: &UNPREPARED,
+            balance: None,
+        }
     }
 }
 
@@ -120,6 +137,8 @@ pub enum Wait {
 pub struct Plan {
     /// The moves, the most urgent first.
     pub moves: Vec<(Cause, Eviction)>,
+    /// The stalled moves. The leader goes on preparing them, but only a later plan may begin them.
+    pub stalled: Vec<(Cause, Eviction)>,
     /// The other requests.
     pub waits: Vec<(Cause, AgentId, Wait)>,
     /// True if the balance was due, and had its turn.
@@ -146,6 +165,8 @@ pub(super) struct Planning<'a> {
     moved: BTreeSet<u32>,
     /// The uids of the agents that have a wait.
     waiting: BTreeSet<u32>,
+    /// The requests whose copies fail, which choose their nodes after all others.
+    postponed: Vec<(Cause, Request)>,
     plan: Plan,
 }
 
@@ -155,13 +176,20 @@ impl Planning<'_> {
         self.moved.contains(&agent.uid)
     }
 
+    /// Returns whether an agent's move makes no progress.
+    pub(super) fn is_stalled(&self, agent: &Agent) -> bool {
+        self.facts.preparations.stall(&agent.id).is_some()
+    }
+
     /// Adds a move. Without a node, the agent leaves even if it then has to wait for one.
     pub(super) fn add_move(&mut self, cause: Cause, agent: &Agent, to: Option<NodeId>) {
         self.moved.insert(agent.uid);
         if self.waiting.remove(&agent.uid) {
             self.plan.waits.retain(|(_, id, _)| *id != agent.id);
         }
-        self.plan.moves.push((cause, eviction(agent, to)));
+        let is_stalled: bool = to.is_some() && self.is_stalled(agent);
+        let moves = if is_stalled { &mut self.plan.stalled } else { &mut self.plan.moves };
+        moves.push((cause, eviction(agent, to)));
     }
 
     /// Names a wait, unless a more urgent request for the agent waits already.
@@ -171,7 +199,7 @@ impl Planning<'_> {
         }
     }
 
-    /// Finds a node for an agent, and returns whether there is one.
+    /// Finds a node for an agent. Returns whether the agent has a move that counts towards the pace.
     pub(super) fn ask(
         &mut self,
         cause: Cause,
@@ -179,11 +207,23 @@ impl Planning<'_> {
         goal: Goal,
         barred: &[NodeId],
     ) -> bool {
+        if self.facts.preparations.stall(&agent.id) == Some(Obstacle::FailingCopy) {
+            self.postponed.push((cause, Request::new(agent, goal, barred.to_vec())));
+            return false;
+        }
+        self.find_node(cause, agent, goal, barred);
+        self.has_move(agent) && !self.is_stalled(agent)
+    }
+
+    fn find_node(&mut self, cause: Cause, agent: &Agent, goal: Goal, barred: &[NodeId]) {
         let barred: Vec<NodeId> = [barred, self.facts.silent].concat();
         let doubtful: Vec<NodeId> = (self.facts.doubtful)(agent);
-        let mut take = |to: NodeId| {
-            !barred.contains(&to) && self.planner.take_if_serves(to, &agent.id.fleet, &agent.spec)
-        };
+        // Another node would begin its copy anew, so a slightly better rank is no reason to change.
+        let is_sound = |to: &NodeId| self.planner.state().nodes().get(to).is_some_and(may_receive);
+        let prepared: Option<NodeId> =
+            self.facts.preparations.next_node(&agent.id).filter(is_sound);
+        let goal: Goal = prepared.filter(|_| goal == Goal::Any).map_or(goal, Goal::Prefers);
+        let mut take = |to: NodeId| !barred.contains(&to) && self.planner.take_as_member(to, agent);
         let chosen: Option<NodeId> = match goal {
             Goal::Only(to) => take(to).then_some(to),
             Goal::Prefers(to) if !doubtful.contains(&to) && take(to) => Some(to),
@@ -193,7 +233,15 @@ impl Planning<'_> {
             Some(_) => self.add_move(cause, agent, chosen),
             None => self.add_wait(cause, agent, Wait::NoRoom),
         }
-        chosen.is_some()
+    }
+
+    fn serve_postponed(&mut self) {
+        let state: &State = self.planner.state();
+        for (cause, Request { agent, goal, barred, .. }) in core::mem::take(&mut self.postponed) {
+            if let Some(agent) = state.agent(&agent).filter(|it| !self.has_move(it)) {
+                self.find_node(cause, agent, goal, &barred);
+            }
+        }
     }
 
     fn serve(&mut self, cause: Cause, requests: &[Request]) {
@@ -208,7 +256,7 @@ impl Planning<'_> {
             if is_leaving(agent) || agent.lifecycle != Lifecycle::Live || self.has_move(agent) {
                 continue;
             }
-            if self.plan.moves.len() < moves_max {
+            if self.plan.moves.len() < moves_max || self.is_stalled(agent) {
                 self.ask(cause, agent, *goal, &[barred, &[placement.node][..]].concat());
             } else {
                 self.add_wait(cause, agent, Wait::Pace);
@@ -224,22 +272,26 @@ pub fn plan(state: &State, facts: &Facts<'_>) -> Plan {
         facts,
         moved: BTreeSet::new(),
         waiting: BTreeSet::new(),
+        postponed: Vec::new(),
         plan: Plan::default(),
     };
     // A deadline is an operator's order, which no other move may delay by its wait for a copy.
     drain::end_overdue(&mut planning, state, facts.now);
     planning.serve(Cause::SickNode, facts.sick);
     planning.serve(Cause::Failure, &facts.failures.requests);
-    drain::ask_for_moves(&mut planning, state, facts.arriving);
+    drain::ask_for_moves(&mut planning, state, facts);
+    let has_moves: bool = !planning.plan.moves.is_empty() || !planning.plan.stalled.is_empty();
+    planning.serve_postponed();
     for agent in facts.failures.held_back.iter().filter_map(|id| state.agent(id)) {
         if !planning.has_move(agent) && !is_leaving(agent) {
             planning.add_wait(Cause::Failure, agent, Wait::Incident);
         }
     }
     let mut plan: Plan = planning.plan;
-    let is_free: bool = plan.moves.is_empty() && !facts.failures.holds_balance;
+    let is_free: bool = !has_moves && !facts.failures.holds_balance;
     if let Some(progress) = facts.balance.filter(|_| is_free) {
-        let skipped: BTreeSet<AgentId> = &progress.skipped | &facts.failures.spared;
+        let mut skipped: BTreeSet<AgentId> = &progress.skipped | &facts.failures.spared;
+        skipped.extend(plan.stalled.iter().map(|(_, it)| it.agent.clone()));
         let progress = Progress { skipped, has_begun: progress.has_begun };
         let moves = rebalance::automatic(state, facts.arriving, &progress).map(|it| it.agents);
         let is_heard = |it: &Eviction| it.to.is_none_or(|to| !facts.silent.contains(&to));

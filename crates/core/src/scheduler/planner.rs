@@ -263,6 +263,18 @@ impl<'a> Planner<'a> {
         !is_restricted(self.state, id, fleet, spec) && self.take_if_suits(id, fleet, spec)
     }
 
+    /// Like [`Planner::take_if_serves`], and later members of the agent's group keep apart from it.
+    pub(crate) fn take_as_member(&mut self, node: NodeId, agent: &Agent) -> bool {
+        let (state, without, fleet) = (self.state, self.without, &agent.id.fleet);
+        let is_taken: bool = self.take_if_serves(node, fleet, &agent.spec);
+        if let Some(stem) = stem(&agent.id).filter(|_| is_taken) {
+            let group = self.groups.entry((fleet.clone(), String::from(stem)));
+            let members = group.or_insert_with(|| Members::find(state, fleet, stem, without));
+            members.iter_mut().for_each(|members| members.add(node));
+        }
+        is_taken
+    }
+
     /// Returns nodes for new agents of a fleet, in the order of the agents.
     ///
     /// If a deleted agent of the same name left a HOME, the new agent gets the node with that HOME,

@@ -1,6 +1,8 @@
 //! Judges the moves and the bans by the truth: which agent fails on which node, and since when.
 
-use fleet_core::{Agent, Cause, commands::SetBans, model::is_trusted};
+use fleet_core::{
+    Agent, Cause, Schedulable, commands::SetBans, model::is_trusted, scheduler::moves::Plan,
+};
 use fleet_types::{AgentId, NodeId};
 
 use super::{AGENTS_PER_NODE, CALM_MS, DAY_MS, World};
@@ -10,6 +12,9 @@ use crate::Broken;
 const PROOF_MS: u64 = 20_000;
 /// Time without moves after which a world is at rest, in milliseconds.
 const REST_MS: u64 = 200_000;
+/// Longest time for which a move that cannot begin may hold a drain up, in milliseconds. An
+/// election in between begins that time anew.
+const BLOCKED_MS_MAX: u64 = 40_000;
 /// Numbers of moves and of searches beyond which the manual lets an agent wait.
 const QUICK_TRIES: u32 = 4;
 const SEARCHES_MAX: usize = 3;
@@ -73,6 +78,23 @@ impl World {
             let fits: bool = self.count_bound_for(node) <= AGENTS_PER_NODE;
             require(fits, "no room is promised twice", || format!("node {node} gets too many"))
         })
+    }
+
+    /// Demands that a drain gets on while one of its agents can be copied, and fits elsewhere.
+    pub(super) fn judge_progress(&mut self, plan: &Plan) -> Result<(), Broken> {
+        let with = |schedulable: Schedulable| {
+            let nodes = self.state.nodes().values();
+            nodes.filter(move |it| it.schedulable == schedulable).map(|it| it.id)
+        };
+        let can_move = |id: &AgentId| self.uncopyable.as_ref() != Some(id);
+        let fits: bool = with(Schedulable::Draining)
+            .any(|it| self.state.placed_on(it).any(can_move))
+            && with(Schedulable::Open).any(|it| self.count_bound_for(it) < AGENTS_PER_NODE);
+        let gets_on: bool = self.state.on_the_move().next().is_some()
+            || plan.moves.iter().any(|(_, it)| can_move(&it.agent));
+        self.blocked_ms = (fits && !gets_on).then(|| self.blocked_ms.unwrap_or(self.now_ms));
+        let is_in_time: bool = self.blocked_ms.is_none_or(|ms| self.now_ms - ms <= BLOCKED_MS_MAX);
+        require(is_in_time, "a move that cannot begin holds no other up", || format!("{plan:?}"))
     }
 
     /// Returns the agents that are known to fail, and would serve on a node that has room.

@@ -9,11 +9,12 @@ use fleet_core::{
         healing::{self, Pending, Signs, Waits},
         homes::Homes,
         moves::{self, Failures, Plan, Request},
+        preparation::{Obstacle, Preparations},
         rebalance::{Arriving, Progress},
         relocation::{self, Relocation, Service},
     },
 };
-use fleet_types::NodeId;
+use fleet_types::{AgentId, NodeId};
 use rand::Rng;
 
 use super::{Mistake, World};
@@ -30,6 +31,7 @@ pub(super) struct Leader {
     pub(super) elected_ms: u64,
     pending: Pending,
     relocation: Relocation,
+    preparations: Preparations,
 }
 
 impl World {
@@ -86,19 +88,49 @@ impl World {
         Ok(decisions.failures)
     }
 
+    fn is_uncopyable(&self, agent: &AgentId) -> bool {
+        self.uncopyable.as_ref() == Some(agent)
+    }
+
+    /// Leaves only the moves in a plan whose copies are current.
+    fn prepare(&mut self, plan: &mut Plan) {
+        let mut prepared: Vec<(AgentId, NodeId, Option<Obstacle>)> = Vec::new();
+        let due = std::mem::take(&mut plan.moves).into_iter().map(|it| (it, false));
+        let stalled = plan.stalled.drain(..).map(|it| (it, true));
+        for ((cause, eviction), is_stalled) in due.chain(stalled) {
+            let obstacle: Option<Obstacle> = match self.is_uncopyable(&eviction.agent) {
+                true if self.mistake == Some(Mistake::AwaitsFailingCopies) => Some(Obstacle::Copy),
+                true => Some(Obstacle::FailingCopy),
+                false => self.rng.random_bool(0.3).then_some(Obstacle::Copy),
+            };
+            if is_stalled {
+                self.tally.count("stalled moves");
+            }
+            if obstacle.is_none() && !is_stalled {
+                plan.moves.push((cause, eviction));
+            } else if cause != Cause::Rebalance {
+                prepared.extend(eviction.to.map(|to| (eviction.agent, to, obstacle)));
+            }
+        }
+        self.leader.preparations.replace(plan, prepared, self.now_ms);
+    }
+
     pub(super) fn lead(&mut self) -> Result<(), Broken> {
         let sick: Vec<Request> = self.heal_nodes();
         let failures: Failures = self.follow_failures()?;
         let arriving = Arriving::new();
         let sound = || moves::Facts::of_sound_cluster(self.calendar, &arriving);
         let agents = self.state.agents().values().map(Box::as_ref);
-        let is_skipped = |agent: &&Agent| self.service(agent) != Service::Serves;
+        let is_skipped = |agent: &&Agent| {
+            self.service(agent) != Service::Serves || self.is_uncopyable(&agent.id)
+        };
         let skipped = agents.filter(is_skipped).map(|agent| agent.id.clone());
         let is_calm: bool = self.now_ms - self.leader.elected_ms >= BALANCE_AFTER_MS;
         let progress = is_calm.then(|| Progress { skipped: skipped.collect(), has_begun: false });
         let facts = moves::Facts {
             sick: &sick,
             failures: &failures,
+            preparations: &self.leader.preparations,
             balance: progress.as_ref(),
             ..sound()
         };
@@ -106,8 +138,8 @@ impl World {
         if self.mistake == Some(Mistake::PlansApart) {
             plan.moves.extend(moves::plan(&self.state, &sound()).moves);
         }
-        // The other moves wait for their copies.
-        plan.moves.retain(|_| self.rng.random_bool(0.7));
+        self.judge_progress(&plan)?;
+        self.prepare(&mut plan);
         for (cause, eviction) in &plan.moves {
             self.tell(|| format!("{} leaves for {:?}: {cause:?}", eviction.agent, eviction.to));
             self.judge_move(*cause, &eviction.agent)?;

@@ -45,12 +45,19 @@ pub enum Mistake {
     TrustsSilence,
     /// A step of the calendar counts as time that has passed.
     CountsByCalendar,
+    /// A copy that fails counts as one that is on its way.
+    AwaitsFailingCopies,
 }
 
 impl Mistake {
     /// All mistakes.
-    pub const ALL: [Self; 4] =
-        [Self::PlansApart, Self::ForgetsFailures, Self::TrustsSilence, Self::CountsByCalendar];
+    pub const ALL: [Self; 5] = [
+        Self::PlansApart,
+        Self::ForgetsFailures,
+        Self::TrustsSilence,
+        Self::CountsByCalendar,
+        Self::AwaitsFailingCopies,
+    ];
 }
 
 struct World {
@@ -73,6 +80,10 @@ struct World {
     broken: Option<(AgentId, Defect)>,
     /// True if that agent has moved before it was seen to fail, and may so blame its node.
     has_broken_moved: bool,
+    /// The agent whose HOME cannot be copied until all faults heal.
+    uncopyable: Option<AgentId>,
+    /// Time since which no agent has moved, although a drain could have moved one.
+    blocked_ms: Option<u64>,
     full_disks: BTreeSet<NodeId>,
     processes: BTreeMap<AgentId, Process>,
     /// Time of the latest move of an agent that can serve.
@@ -119,6 +130,8 @@ impl World {
             defects: BTreeMap::new(),
             broken: None,
             has_broken_moved: false,
+            uncopyable: None,
+            blocked_ms: None,
             full_disks: BTreeSet::new(),
             processes: BTreeMap::new(),
             moved_ms: 0,
@@ -215,6 +228,11 @@ impl World {
             7 => self.set_schedulable(node, Schedulable::Draining),
             8 => self.restart_daemon(node),
             9 | 10 => self.heal(),
+            11 => {
+                self.uncopyable = self.state.placed_on(node).next().cloned();
+                self.tell(|| format!("FAULT a HOME on node {node} cannot be copied"));
+                self.set_schedulable(node, Schedulable::Draining);
+            }
             _ => {}
         }
     }
@@ -238,7 +256,8 @@ impl World {
     }
 
     fn heal(&mut self) {
-        self.tell(|| "all disks have room".into());
+        self.tell(|| "all disks have room, and all copies work".into());
+        self.uncopyable = None;
         self.full_disks.clear();
         self.nodes
             .clone()

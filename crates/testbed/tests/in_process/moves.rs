@@ -186,3 +186,55 @@ fn a_move_lasts_until_its_release_or_a_drain() {
         assert!(!bed.get_agent("f/a").await.placement.unwrap().is_chosen);
     });
 }
+
+/// Runs a test on two nodes, with the agents `f/a0` and so on on the first.
+fn with_agents(count: usize, test: impl AsyncFnOnce(&mut Testbed)) {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        for number in 0..count {
+            bed.create_agent(&format!("f/a{number}")).await;
+        }
+        bed.join(Role::Worker).await;
+        test(bed).await;
+    });
+}
+
+async fn drain_one_at_a_time(bed: &Testbed, speed_up: bool) {
+    let name = bed.node(1).name();
+    let request = DrainNodeRequest { name, moves_at_once: 1, speed_up, ..Default::default() };
+    NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
+}
+
+#[test]
+fn a_drain_goes_past_a_busy_agent_and_a_copy_that_hangs() {
+    with_agents(3, async |bed| {
+        bed.set_work("f/a0", "1 turn");
+        bed.stall_copies("f/a1", Some(2));
+        drain_one_at_a_time(bed, false).await;
+        let await_agents = async |bed: &Testbed, count: u32, seconds: u64| {
+            let has_count = async || (bed.get_node(1).await.agents == count).then_some(());
+            within(seconds, "the drain", has_count).await;
+        };
+        await_agents(bed, 2, 60).await;
+        assert_eq!(bed.wait_ready("f/a2").await, 2);
+        bed.set_work("f/a0", "");
+        bed.stall_copies("f/a1", None);
+        await_agents(bed, 0, 10).await;
+    });
+}
+
+#[test]
+fn a_drain_exceeds_its_pace_only_if_it_may_speed_up() {
+    for speed_up in [false, true] {
+        with_agents(8, async |bed| {
+            drain_one_at_a_time(bed, speed_up).await;
+            let (mut left, mut largest_step): (u32, u32) = (8, 0);
+            while left > 0 {
+                sleep(Duration::from_millis(50)).await;
+                let before: u32 = std::mem::replace(&mut left, bed.get_node(1).await.agents);
+                largest_step = largest_step.max(before - left);
+            }
+            assert_eq!(largest_step > 1, speed_up);
+        });
+    }
+}

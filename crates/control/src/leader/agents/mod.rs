@@ -3,12 +3,13 @@
 //! - `placing.rs` places waiting agents.
 //! - `hosts/` assigns agents to the hosts, and receives their reports.
 //! - `moves.rs` is the one loop that asks agents to leave their nodes. `balance.rs` finds the idle
-//!   agents for the balance.
+//!   agents for the balance, and `ongoing.rs` follows the moves that have begun.
 //! - `relocation.rs` follows failing agents, and asks for their moves through `requests.rs`.
 
 pub(super) mod balance;
 pub(super) mod hosts;
 pub(super) mod moves;
+pub(super) mod ongoing;
 pub(super) mod placing;
 pub(super) mod relocation;
 pub(super) mod requests;

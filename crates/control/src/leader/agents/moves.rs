@@ -7,23 +7,24 @@ use std::{
 };
 
 use fleet_core::{
-    Agent, Cause, EvictAgents, Evidence, Operation, Schedulable, State, accepts_agents,
+    Agent, Cause, EvictAgents, Operation, Schedulable, State, accepts_agents,
     scheduler::{
-        moves::{self, Facts, Plan},
+        moves::{self, Facts, Plan, Wait},
+        preparation::{Obstacle, Preparations},
         rebalance::Arriving,
     },
 };
-use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Timestamp};
 use tokio::time::Instant;
 
 use super::{
     balance::Balance,
+    ongoing::OngoingMoves,
     requests::{Delay, Requests},
 };
 use crate::leader::{
-    Leader, Observed, RETRY,
+    Leader, RETRY,
     driver::{Duty, Next, Rhythm, Topic},
 };
 
@@ -33,95 +34,9 @@ const POLL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Limit of that pause while moves wait, because a host's answer that an agent is idle expires.
 const PLANS_PAUSE_MAX: Duration = Duration::from_secs(2);
-
-/// Longest time for which a moved agent counts as arriving. Otherwise an agent that never gets
-/// ready would block the other moves for good.
-const ARRIVING_MAX: Duration = Duration::from_secs(600);
-
-/// The agents that were asked to leave a node, with that node and the time, until they are up
-/// elsewhere.
-struct OngoingMoves(BTreeMap<AgentId, (NodeId, Instant)>);
-
-impl OngoingMoves {
-    /// Finds the moves that an earlier leader may have begun.
-    ///
-    /// These are agents that are leaving drained nodes, and agents that left such nodes recently or
-    /// have no new node yet. Agents that are up already are dropped once their hosts report that.
-    fn found(state: &State) -> Self {
-        let now = Instant::now();
-        let drained = |id: &NodeId| {
-            let node = state.nodes().get(id);
-            node.is_some_and(|node| node.schedulable == Schedulable::Draining)
-        };
-        let late = u64::try_from(ARRIVING_MAX.as_millis()).unwrap_or(u64::MAX);
-        let moved = state.agents().values().filter_map(|agent| {
-            let placement = agent.placement.as_ref();
-            if let Some(leaving) = placement.filter(|it| it.evicting && drained(&it.node)) {
-                return Some((agent.id.clone(), (leaving.node, now)));
-            }
-            let (node, _) = agent.former.filter(|(node, _)| drained(node))?;
-            let evidence = placement.map_or(&agent.evidence, |it| &it.evidence);
-            let arrives = placement.is_none_or(|it| it.placed.plus_ms(late) > clock::cluster_now());
-            let left = arrives && *evidence == Evidence::ConfirmedEmpty;
-            left.then(|| (agent.id.clone(), (node, now)))
-        });
-        Self(moved.collect())
-    }
-
-    fn add_evicted(&mut self, state: &State, evict: &EvictAgents) {
-        let agents = evict.agents.iter().filter_map(|eviction| state.agent(&eviction.agent));
-        self.0.extend(agents.filter_map(leaving_now));
-    }
-
-    /// Adds the agents that others, such as an operator, asked to leave.
-    fn add_leaving(&mut self, state: &State) {
-        for (agent, leaves) in state.on_the_move().filter_map(leaving_now) {
-            self.0.entry(agent).or_insert(leaves);
-        }
-    }
-
-    /// Counts the agents that left each node and are not up elsewhere yet.
-    ///
-    /// Forgets the agents that have arrived, but keeps those that have not left yet.
-    fn arriving(&mut self, state: &State, observed: &Observed) -> Arriving {
-        let mut arriving = Arriving::new();
-        self.0.retain(|id, (from, since)| {
-            let agent = state.agent(id).filter(|_| since.elapsed() < ARRIVING_MAX);
-            let Some(agent) = agent else { return false };
-            let leaving = |agent: &Agent| agent.placement.as_ref().is_some_and(|p| p.evicting);
-            let underway = !leaving(agent) && !is_up(observed.state(state, agent));
-            if underway {
-                *arriving.entry(*from).or_default() += 1;
-            }
-            underway || leaving(agent)
-        });
-        arriving
-    }
-}
-
-fn leaving_now(agent: &Agent) -> Option<(AgentId, (NodeId, Instant))> {
-    Some((agent.id.clone(), (agent.placement.as_ref()?.node, Instant::now())))
-}
-
-/// Returns how many agents are moving. They are leaving their nodes, or left recently and are not
-/// up on their new nodes yet.
-pub fn count_moving(state: &State, observed: &Observed) -> usize {
-    let late = u64::try_from(ARRIVING_MAX.as_millis()).unwrap_or(u64::MAX);
-    let now = clock::cluster_now();
-    let arrives = |agent: &&Agent| {
-        let moved = agent.placement.as_ref().is_some_and(|it| {
-            it.evidence == Evidence::ConfirmedEmpty && !it.evicting && it.placed.plus_ms(late) > now
-        });
-        moved && !is_up(observed.state(state, agent))
-    };
-    let arriving = state.agents().values().map(Box::as_ref).filter(arrives).count();
-    state.on_the_move().count() + arriving
-}
-
-/// Returns whether an agent runs, or is in a state that waiting does not change.
-fn is_up(state: Seen) -> bool {
-    matches!(state, Seen::Ready | Seen::CrashLooping | Seen::Stopped)
-}
+/// Factor by which that pause shrinks while a drain waits for its pace. The usual pause suits plans
+/// of the balance, which nobody awaits.
+const DRAIN_HASTE: u32 = 5;
 
 /// Returns the nodes that take agents, with their epochs. The cluster is calm while this list stays
 /// the same.
@@ -169,6 +84,9 @@ struct Mover {
     moved: OngoingMoves,
     waits: DrainWaits,
     balance: Balance,
+    preparations: Preparations,
+    /// Origin of the times in `preparations`.
+    began: Instant,
 }
 
 /// The result of a pass.
@@ -176,6 +94,8 @@ struct Pass {
     commands: Vec<EvictAgents>,
     /// True if moves are planned, whether they begin now or not.
     has_plans: bool,
+    /// True if a drain waits for its pace.
+    is_paced: bool,
     /// True if moves wait for room, which a silent node may have when it answers again.
     awaits_node: bool,
 }
@@ -202,6 +122,49 @@ impl Mover {
         turns.request_end_for_drain(state, agent, patient).map(Delay::Work)
     }
 
+    /// Prepares the moves of a plan, and leaves only those in it that begin now. Returns why the
+    /// others wait.
+    fn prepare_all(
+        &mut self,
+        leader: &Leader,
+        state: &State,
+        plan: &mut Plan,
+    ) -> Vec<(Cause, AgentId, Delay)> {
+        let patient = self.waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
+        let mut delays: Vec<(Cause, AgentId, Delay)> = Vec::new();
+        let mut prepared: Vec<(AgentId, NodeId, Option<Obstacle>)> = Vec::new();
+        let due = std::mem::take(&mut plan.moves).into_iter().map(|it| (it, false));
+        for ((cause, eviction), is_stalled) in
+            due.chain(plan.stalled.drain(..).map(|it| (it, true)))
+        {
+            // An agent without a next node leaves at once, because its drain is overdue.
+            let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else {
+                plan.moves.push((cause, eviction));
+                continue;
+            };
+            let delay: Option<Delay> = self.prepare(leader, state, &patient, (cause, agent, to));
+            if delay.is_none() && !is_stalled {
+                plan.moves.push((cause, eviction));
+                continue;
+            }
+            // The balance skips its own stalled moves.
+            if cause != Cause::Rebalance {
+                let obstacle: Option<Obstacle> = delay.as_ref().map(|delay| match delay {
+                    Delay::Copy(_) if leader.copies.lacks_progress(agent, to) => {
+                        Obstacle::FailingCopy
+                    }
+                    Delay::Copy(_) => Obstacle::Copy,
+                    _ => Obstacle::Work,
+                });
+                prepared.push((agent.id.clone(), to, obstacle));
+            }
+            delays.push((cause, eviction.agent, delay.unwrap_or(Delay::Plan(Wait::Pace))));
+        }
+        let now_ms: u64 = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.preparations.replace(plan, prepared, now_ms);
+        delays
+    }
+
     fn pass(&mut self, leader: &Leader, state: &State, is_calm: bool) -> Pass {
         self.moved.add_leaving(state);
         let arriving: Arriving = self.moved.arriving(state, &leader.observed);
@@ -209,6 +172,7 @@ impl Mover {
         let is_moving: bool =
             failures.holds_balance || !arriving.is_empty() || state.on_the_move().next().is_some();
         let progress = self.balance.progress(state, is_moving).filter(|_| is_calm);
+        let quick = self.moved.quick_from(&leader.observed.moves.speeding_drains());
         let facts = Facts {
             now: clock::cluster_now(),
             silent: &leader.leases.suspected_lost(state, &leader.timing),
@@ -216,29 +180,24 @@ impl Mover {
             sick: &sick,
             failures: &failures,
             arriving: &arriving,
+            quick: &quick,
+            preparations: &self.preparations,
             balance: progress.as_ref(),
         };
         let mut plan: Plan = moves::plan(state, &facts);
         if plan.has_balanced {
             self.balance.note_plan(leader, state, &plan, is_moving);
         }
-        let has_plans: bool = !plan.moves.is_empty();
+        let has_plans: bool = !plan.moves.is_empty() || !plan.stalled.is_empty();
+        let is_paced: bool =
+            plan.waits.iter().any(|it| matches!(it, (Cause::Drain, _, Wait::Pace)));
         let awaits_node: bool = !plan.waits.is_empty() && !facts.silent.is_empty();
-        let patient = self.waits.patient_nodes(state, leader.timers.interrupt_wait_ms);
-        let mut delays: Vec<(Cause, AgentId, Delay)> = Vec::new();
-        plan.moves.retain(|(cause, eviction)| {
-            // An agent without a next node leaves at once, because its drain is overdue.
-            let Some((agent, to)) = state.agent(&eviction.agent).zip(eviction.to) else {
-                return true;
-            };
-            let delay = self.prepare(leader, state, &patient, (*cause, agent, to));
-            delay.map(|why| delays.push((*cause, agent.id.clone(), why))).is_none()
-        });
+        let mut delays: Vec<(Cause, AgentId, Delay)> = self.prepare_all(leader, state, &mut plan);
         delays.extend(plan.waits.drain(..).map(|(cause, id, why)| (cause, id, Delay::Plan(why))));
         *leader.observed.moves.delays() = delays;
         let commands: Vec<EvictAgents> = plan.commands();
-        commands.iter().for_each(|evict| self.moved.add_evicted(state, evict));
-        Pass { commands, has_plans, awaits_node }
+        commands.iter().for_each(|evict| self.moved.add_evicted(state, &leader.observed, evict));
+        Pass { commands, has_plans, is_paced, awaits_node }
     }
 }
 
@@ -253,7 +212,13 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let calm_after =
         Duration::from_millis(leader.timers.balance_calm_leases * leader.timing.lease_ms);
     let moved: OngoingMoves = leader.raft.read(OngoingMoves::found);
-    let mut mover = Mover { moved, waits: DrainWaits::default(), balance: Balance::new() };
+    let mut mover = Mover {
+        moved,
+        waits: DrainWaits::default(),
+        balance: Balance::new(),
+        preparations: Preparations::new(),
+        began: Instant::now(),
+    };
     let (mut seen, mut since) = (leader.raft.read(eligible_nodes), Instant::now());
     loop {
         let now = leader.raft.read(eligible_nodes);
@@ -277,101 +242,16 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
                 }
             }
         }
-        // No log entry announces a current copy or an idle moment.
-        let next = if pass.has_plans {
+        // No log entry announces a current copy, an idle moment or an agent that is ready.
+        let next = if pass.is_paced {
+            Next::Deadline((duty.pause() / DRAIN_HASTE).clamp(PAUSE, PLANS_PAUSE_MAX))
+        } else if pass.has_plans {
             Next::Deadline(duty.pause().min(PLANS_PAUSE_MAX))
         } else {
             let quiet = duty.quiet_for().min(since.elapsed().saturating_sub(calm_after));
-            let is_moving = !mover.moved.0.is_empty() || leader.raft.read(is_draining);
+            let is_moving = !mover.moved.is_empty() || leader.raft.read(is_draining);
             Next::poll_if(is_moving || pass.awaits_node || !mover.balance.is_settled(quiet), POLL)
         };
         duty.rest(next).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use fleet_core::{
-        Command, InitCluster, NodeAddress, NodeStatus, Placement, Record, SetSchedulable, apply,
-        scheduler::rebalance::Arriving,
-    };
-    use fleet_types::{Generation, LeaseProfile, PortBlock};
-
-    use super::*;
-    use crate::test_records::agent;
-
-    #[test]
-    fn a_new_leader_counts_what_the_last_one_moved() {
-        let (node, at) = (NodeId(1), String::new);
-        let init = InitCluster {
-            cluster: "00112233445566aa".parse().unwrap(),
-            profile: LeaseProfile::Fast,
-            node,
-            name: "n1".parse().unwrap(),
-            address: NodeAddress { api: at(), peer: at(), lease: at() },
-            storage: at(),
-        };
-        let drain = SetSchedulable { node, schedulable: Schedulable::Draining, drain: None };
-        let mut state = State::default();
-        let operations = [Operation::InitCluster(init), Operation::SetSchedulable(drain)];
-        for (index, operation) in (1..).zip(operations) {
-            let command = Command {
-                at: Timestamp(1),
-                request: None,
-                operation,
-                audit: None,
-                by_admin: false,
-                planned_at: None,
-            };
-            apply(&mut state, index, &command).unwrap();
-        }
-        let left = |number, evidence, from| Agent {
-            former: Some((NodeId(from), Generation(1))),
-            evidence,
-            ..agent(number)
-        };
-        let at = |number, on, evicting, from, placed| {
-            let (evidence, block) = (Evidence::ConfirmedEmpty, PortBlock { base: 10_240, size: 1 });
-            let placement =
-                Placement { evicting, ..Placement::new(NodeId(on), block, evidence, placed) };
-            Agent {
-                placement: Some(placement),
-                pending: None,
-                ..left(number, Evidence::First, from)
-            }
-        };
-        let agents = [
-            left(1, Evidence::ConfirmedEmpty, 1),
-            left(2, Evidence::LeaseExpired { waited_ms: 1 }, 1),
-            left(3, Evidence::ConfirmedEmpty, 2),
-            agent(4),
-            at(5, 1, true, 2, Timestamp(1)),
-            at(6, 1, false, 2, Timestamp(1)),
-            at(7, 2, false, 1, clock::cluster_now()),
-            at(8, 2, false, 1, Timestamp(1)),
-        ];
-        let up = |record| match record {
-            Record::Node(mut node) => {
-                node.status = NodeStatus::Active;
-                Record::Node(node)
-            }
-            record => record,
-        };
-        let records: Vec<Record> = state.records().map(up).collect();
-        let state =
-            State::restore(records.into_iter().chain(agents.map(Box::new).map(Record::Agent)));
-        let observed = Arc::new(Observed::default());
-        let mut moved = OngoingMoves::found(&state);
-        let found: Vec<String> = moved.0.keys().map(|id| id.agent.to_string()).collect();
-        assert_eq!(found, ["a1", "a5", "a7"]);
-        let arriving = moved.arriving(&state, &observed);
-        assert_eq!(arriving, Arriving::from([(node, 2)]), "one has not left yet");
-        let mut seen = OngoingMoves(BTreeMap::new());
-        seen.add_leaving(&state);
-        let leaving: Vec<_> = state.on_the_move().map(|agent| &agent.id).collect();
-        assert_eq!(seen.0.keys().collect::<Vec<_>>(), leaving);
-        assert_eq!((leaving.len(), count_moving(&state, &observed)), (1, 2));
     }
 }

@@ -1,6 +1,9 @@
 //! Carries the requests of the policies to the loop that moves agents, and its waits to `status`.
 
-use std::sync::{Mutex, MutexGuard};
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard},
+};
 
 use fleet_core::{
     Cause, State,
@@ -31,6 +34,7 @@ pub(in crate::leader) struct Requests {
 pub struct Moves {
     requests: Mutex<Requests>,
     delays: Mutex<Vec<(Cause, AgentId, Delay)>>,
+    speeding_drains: Mutex<BTreeSet<NodeId>>,
 }
 
 impl Moves {
@@ -42,7 +46,20 @@ impl Moves {
         self.delays.lock().expect("no holder panics")
     }
 
+    /// Returns the nodes whose drains may exceed their pace while agents move quickly.
+    pub(super) fn speeding_drains(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.speeding_drains.lock().expect("no holder panics")
+    }
+
+    /// Notes whether the drain of a node may exceed its pace while agents move quickly.
+    pub fn let_drain_speed_up(&self, node: NodeId, may_speed_up: bool) {
+        let drains: &mut BTreeSet<NodeId> = &mut self.speeding_drains();
+        drains.remove(&node);
+        drains.extend(may_speed_up.then_some(node));
+    }
+
     pub(super) fn clear(&self) {
+        self.speeding_drains().clear();
         *self.requests() = Requests::default();
         self.delays().clear();
     }

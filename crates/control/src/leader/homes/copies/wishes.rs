@@ -166,6 +166,15 @@ impl Copies {
         waited < if fails { FAILING_MAX } else { COMING_MAX }
     }
 
+    /// Returns whether the copy for a planned move fails, or takes longer than its size explains.
+    pub(crate) fn lacks_progress(&self, agent: &Agent, to: NodeId) -> bool {
+        let inner = self.inner();
+        let found: Vec<Found> = inner.of(&agent.id, agent.uid);
+        let is_late = |wish: &Wish| wish.first.elapsed() >= inner.time_for_copy(&agent.id);
+        found.iter().any(|it| it.node == to && !it.report.problem.is_empty())
+            || inner.wishes.get(&(agent.id.clone(), to)).is_some_and(is_late)
+    }
+
     /// Says whether the HOME of an agent whose machine shuts down can reach another node than its
     /// keeper, and asks that node for a copy.
     pub fn detour(&self, agent: &Agent, to: NodeId) -> Detour {
