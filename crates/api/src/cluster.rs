@@ -266,7 +266,7 @@ impl ClusterService for Api {
         let caller = Caller::of(&request)?;
 
         self.linearize().await?;
-        let counts = self.count_agents(caller.clone()).await?;
+        let counts = self.count_agents(caller.clone()).await;
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
         listing::shorten(&mut status);
         self.board.date(&mut status.problems);

@@ -7,8 +7,8 @@ use std::{
 };
 
 use fleet_proto::v1::{
-    ListVotersRequest, ListVotersResponse, Member, WatchResponse,
-    cluster_service_client::ClusterServiceClient,
+    ListFleetsRequest, ListVotersRequest, ListVotersResponse, Member, WatchResponse,
+    cluster_service_client::ClusterServiceClient, fleet_service_client::FleetServiceClient,
 };
 use futures::{
     StreamExt,
@@ -16,7 +16,7 @@ use futures::{
 };
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::{Client, Context, is_unanswered, lookup::cluster_status};
+use crate::{Client, Context, call, is_unanswered, lookup::cluster_status};
 
 /// Longest time in which a node must accept a connection.
 const CONNECTING: Duration = Duration::from_secs(1);
@@ -29,6 +29,12 @@ const CONNECTIONS_MAX: usize = 200;
 
 /// Most silent nodes that are named.
 const NAMED_MAX: usize = 10;
+
+/// The explanation for a leader that answers only small questions in time.
+const BUSY_LEADER: [&str; 2] = [
+    "A leader works, so agents keep running. It has not answered this call in time.",
+    "Try again. If this lasts, check the load of the voters: run `fleet-cluster doctor` on each.",
+];
 
 /// A node whose address is known.
 #[derive(Clone)]
@@ -57,6 +63,13 @@ async fn ask_for_voters(client: Client) -> Option<ListVotersResponse> {
     let mut service = ClusterServiceClient::new(client.channel().ok()?);
     let answer = timeout(CONFIRMING, service.list_voters(ListVotersRequest {})).await;
     Some(answer.ok()?.ok()?.into_inner())
+}
+
+/// Returns whether a leader answers a question that costs almost nothing.
+async fn has_leader(client: &Client) -> bool {
+    let request = ListFleetsRequest { page_size: 1, ..ListFleetsRequest::default() };
+    let ask = async { call!(client, FleetServiceClient::list_fleets, request).await };
+    matches!(timeout(CONFIRMING, ask).await, Ok(Ok(_)))
 }
 
 /// Returns the next step while `answering` of the `voters` accept connections.
@@ -147,8 +160,16 @@ impl KnownNodes {
         self.all().extend(voters.api_addresses.iter().map(|(name, at)| named(at, name, true)));
     }
 
-    /// Tries all nodes, and returns sentences about the effect, the cause and the way out.
-    pub async fn explain(&self) -> Vec<String> {
+    /// Returns sentences about the effect, the cause and the way out, after a call got no answer.
+    pub async fn explain(&self, client: &Client) -> Vec<String> {
+        match tokio::join!(has_leader(client), self.try_nodes()) {
+            (true, _) => BUSY_LEADER.map(String::from).into(),
+            (false, sentences) => sentences,
+        }
+    }
+
+    /// Tries all nodes, and explains why the cluster has no leader.
+    async fn try_nodes(&self) -> Vec<String> {
         self.learn_voters().await;
         let nodes: BTreeMap<String, KnownNode> = self.all().clone();
         let known: usize = nodes.len();
@@ -160,7 +181,7 @@ impl KnownNodes {
 
     /// Does [`KnownNodes::explain`], but returns nothing if a leader answers after all.
     pub async fn explain_if_leaderless(&self, client: &Client) -> Vec<String> {
-        match tokio::join!(timeout(CONFIRMING, cluster_status(client)), self.explain()) {
+        match tokio::join!(timeout(CONFIRMING, cluster_status(client)), self.explain(client)) {
             (Err(_), sentences) => sentences,
             (Ok(Err(error)), sentences) if is_unanswered(&error) => sentences,
             _ => Vec::new(),

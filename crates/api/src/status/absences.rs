@@ -9,12 +9,14 @@ use std::{
     time::Duration,
 };
 
-use fleet_control::lease::table::Leases;
+use fleet_control::{leader::Observed, lease::table::Leases};
 use fleet_core::{
     Agent,
     scheduler::condition::{Condition, Reason, SILENCE_MAX_MS},
 };
+use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
+use fleet_types::{Generation, NodeId};
 use tokio::time::Instant;
 
 /// Longest absence that is no problem.
@@ -32,6 +34,9 @@ const STEADY: Duration = Duration::from_secs(15);
 /// Number of relapses from which on an agent counts as absent between them, too.
 const RELAPSES: u32 = 2;
 
+/// Age up to which an agent without a start counts as new, in milliseconds.
+const NEW_MS: u64 = 3_600_000;
+
 /// The time in which an agent has not served steadily.
 struct Absence {
     began: Instant,
@@ -40,11 +45,24 @@ struct Absence {
     last_absent: Instant,
     is_back: bool,
     relapses: u32,
+    /// True if the agent is new, and waited for its first start at the last survey.
+    is_queued: bool,
 }
 
-/// The current absences, by the uid of the agent.
+/// The current absences.
 #[derive(Default)]
-pub(crate) struct Absences(Mutex<BTreeMap<u32, Absence>>);
+pub(crate) struct Absences {
+    by_uid: Mutex<BTreeMap<u32, Absence>>,
+    /// Time at which each node last began the first start of an agent that had waited.
+    queues_moved: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+/// Returns whether an agent is new, and waits for its first start.
+fn awaits_first_start(observed: &Observed, agent: &Agent) -> bool {
+    agent.generation == Generation(1)
+        && clock::cluster_now() < agent.created.plus_ms(NEW_MS)
+        && observed.report_on(agent, |it| (it.state(), it.starts)) == Some((Seen::Provisioning, 0))
+}
 
 /// Returns for how long an absence that the leader sees for the first time may last.
 fn allowance(agent: &Agent, leases: &Leases) -> Duration {
@@ -56,7 +74,11 @@ fn allowance(agent: &Agent, leases: &Leases) -> Duration {
 
 impl Absences {
     fn all(&self) -> MutexGuard<'_, BTreeMap<u32, Absence>> {
-        self.0.lock().expect("no holder panics")
+        self.by_uid.lock().expect("no holder panics")
+    }
+
+    fn queues_moved(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.queues_moved.lock().expect("no holder panics")
     }
 
     /// Forgets all absences, because this node no longer gets reports.
@@ -72,6 +94,27 @@ impl Absences {
     /// Forgets the absences of deleted agents, which no survey visits.
     pub(super) fn prune(&self) {
         self.all().retain(|_, absence| absence.last_absent.elapsed() < ORDINARY);
+        self.queues_moved().retain(|_, at| at.elapsed() < ORDINARY);
+    }
+
+    /// Gives a new agent more time while the queue of its node moves, because the agent has never
+    /// served, and a thousand first starts take a while.
+    pub(super) fn follow_queue(&self, observed: &Observed, agent: &Agent, condition: &Condition) {
+        let is_known: bool = !condition.has(Reason::Unknown) && !condition.has(Reason::Stopped);
+        let Some(placement) = agent.placement.as_ref().filter(|_| is_known) else { return };
+        let mut all = self.all();
+        let Some(absence) = all.get_mut(&agent.uid) else { return };
+        let is_queued: bool = awaits_first_start(observed, agent);
+        if !std::mem::replace(&mut absence.is_queued, is_queued) {
+            return;
+        }
+        let mut queues_moved = self.queues_moved();
+        if !is_queued {
+            queues_moved.insert(placement.node, Instant::now());
+        }
+        if let Some(at) = queues_moved.get(&placement.node) {
+            absence.due = absence.due.max(*at + ORDINARY);
+        }
     }
 
     /// Notes the condition of an agent. Returns why the agent is absent, if that is a problem.
@@ -109,6 +152,7 @@ impl Absences {
             last_absent: now,
             is_back: false,
             relapses: 0,
+            is_queued: false,
         });
         absence.relapses += u32::from(std::mem::take(&mut absence.is_back));
         absence.last_absent = now;

@@ -17,7 +17,7 @@ use fleet_control::{
 use fleet_core::{Desired, State};
 use fleet_proto::v1::Problem;
 use fleet_types::{AgentId, FleetName, SecretName};
-use tonic::Status;
+use tokio::task::yield_now;
 
 use super::{absences::Absences, memory_problems::RestWishes, overview::Facts, problems};
 use crate::Api;
@@ -68,6 +68,7 @@ impl AgentCounts {
                 None => drop(self.by_state.insert(name.to_owned(), 1)),
             }
             let condition = observed.condition(state, agent, &self.leases, &self.meters);
+            self.absences.follow_queue(observed, agent, &condition);
             let absence = self.absences.note(&self.leases, agent, &condition);
             let found = problems::of_agent(state, observed, agent, &condition, absence);
             if let Some(facts) = &mut self.facts {
@@ -89,47 +90,52 @@ impl AgentCounts {
 
 /// Counts all pages. `next` counts the page after an agent, and returns the last agent of that
 /// page.
-fn take(
+///
+/// Other tasks run between the pages. A thread for blocking work would not do, because `status`
+/// must answer while slow disks or slow nodes hold all of those threads.
+async fn take(
     mut counts: AgentCounts,
     next: impl Fn(&mut AgentCounts, Bound<AgentId>) -> Option<AgentId>,
 ) -> AgentCounts {
     let mut after = Bound::Unbounded;
     while let Some(last) = next(&mut counts, after) {
         after = Bound::Excluded(last);
+        yield_now().await;
     }
     counts.absences.prune();
     counts.problems.extend(counts.missing_secrets.iter().map(problems::of_secret));
     // These problems name no node, so apply need not wait while they are completed.
     let no_nodes: State = State::default();
-    counts.problems.iter_mut().for_each(|problem| problems::complete(&no_nodes, problem));
+    for page in counts.problems.chunks_mut(PAGE) {
+        page.iter_mut().for_each(|problem| problems::complete(&no_nodes, problem));
+        yield_now().await;
+    }
     counts
 }
 
 impl Api {
-    /// Counts the agents that a caller sees, on a thread for blocking work.
-    pub(crate) async fn count_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
+    /// Counts the agents that a caller sees.
+    pub(crate) async fn count_agents(&self, caller: Caller) -> AgentCounts {
         self.count(AgentCounts::default(), caller).await
     }
 
     /// Counts like [`Api::count_agents`], and also returns the facts about each agent.
-    pub(crate) async fn survey_agents(&self, caller: Caller) -> Result<AgentCounts, Status> {
+    pub(crate) async fn survey_agents(&self, caller: Caller) -> AgentCounts {
         let facts = Some(Vec::with_capacity(self.raft.read(|state| state.agents().len()) + PAGE));
         self.count(AgentCounts { facts, ..AgentCounts::default() }, caller).await
     }
 
-    async fn count(&self, empty: AgentCounts, caller: Caller) -> Result<AgentCounts, Status> {
+    async fn count(&self, empty: AgentCounts, caller: Caller) -> AgentCounts {
         let empty: AgentCounts = AgentCounts {
             absences: self.board.absences.clone(),
             leases: self.leases.clone(),
             meters: self.meters.clone(),
             ..empty
         };
-        let (raft, observed) = (self.raft.clone(), self.observed.clone());
-        let next = move |counts: &mut AgentCounts, after| {
-            raft.read(|state| counts.page(state, &observed, &caller, after))
+        let next = |counts: &mut AgentCounts, after| {
+            self.raft.read(|state| counts.page(state, &self.observed, &caller, after))
         };
-        let counts = tokio::task::spawn_blocking(move || take(empty, next)).await;
-        counts.map_err(|_| Status::unavailable("the node is stopping"))
+        take(empty, next).await
     }
 }
 
@@ -141,14 +147,15 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn every_agent_is_counted_once() {
+    #[tokio::test]
+    async fn every_agent_is_counted_once() {
         for agents in [0, 1, PAGE - 1, PAGE, PAGE + 1, 3 * PAGE] {
             let state = State::restore((0..agents).map(agent).map(Box::new).map(Record::Agent));
             let observed = Observed::default();
             let counts = take(AgentCounts::default(), |counts, after| {
                 counts.page(&state, &observed, &Caller::Certificate, after)
-            });
+            })
+            .await;
             let counted = counts.by_state.get(AgentState::Pending.as_str_name());
             assert_eq!(counted.map_or(0, |count| *count as usize), agents);
             assert_eq!(counts.problems.len(), agents);

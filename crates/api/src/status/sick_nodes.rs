@@ -54,8 +54,8 @@ pub(super) fn repair(node: &Node, kind: ConditionKind) -> String {
             format!("install the runtime again; `fleet-cluster doctor` on {name} checks runtimes")
         }
         ConditionKind::DiskSlow => format!(
-            "end other load on the disk of the data directory, or replace the disk; `cat \
-             /proc/pressure/io` on {name} shows the waits"
+            "end other load on that disk, or replace the disk; `cat /proc/pressure/io` on {name} \
+             shows the waits"
         ),
     }
 }

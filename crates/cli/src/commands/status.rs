@@ -288,7 +288,7 @@ pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     }
     let answer = match cluster_status(&client).await {
         Err(error) if error.downcast_ref().is_some_and(exit::is_unanswered) => {
-            eprintln!("{}", crate::client::known_nodes(global)?.explain().await.join("\n"));
+            eprintln!("{}", crate::client::known_nodes(global)?.explain(&client).await.join("\n"));
             return Err(error);
         }
         answer => answer?,

@@ -81,11 +81,13 @@ impl Host {
         let waiting =
             agents.iter().filter(|it| it.waiting_seconds > 0 && it.rest() != Rest::Stopped);
         memory.agents_waiting = u32::try_from(waiting.count()).unwrap_or(u32::MAX);
+        let slowest_sync: Option<(u64, bool)> = self.disk.slowest_sync();
         ReadLoadResponse {
             agents,
             memory: Some(memory),
             full_disk: self.foreign_files.full_disk(),
-            sync_ms: self.disk.sync_ms(),
+            sync_ms: slowest_sync.map(|(ms, _)| ms),
+            are_homes_slowest: slowest_sync.is_some_and(|(_, of_homes)| of_homes),
             ..ReadLoadResponse::default()
         }
     }

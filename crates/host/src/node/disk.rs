@@ -190,9 +190,13 @@ impl DiskProbe {
             .find_map(|it| it.lock().expect("no holder panics").fault(now_ms, self.period))
     }
 
-    /// Returns the median duration of the latest syncs in the data directory, in milliseconds.
-    pub(crate) fn sync_ms(&self) -> Option<u64> {
-        self.disks.first()?.lock().expect("no holder panics").median_ms()
+    /// Returns the median duration of the latest syncs on the slowest disk, in milliseconds, and
+    /// whether that disk has only the HOMEs.
+    pub(crate) fn slowest_sync(&self) -> Option<(u64, bool)> {
+        let median = |(index, disk): (usize, &Arc<Mutex<Writes>>)| {
+            Some((disk.lock().expect("no holder panics").median_ms()?, index > 0))
+        };
+        self.disks.iter().enumerate().filter_map(median).max()
     }
 
     /// Waits until all disks accept writes.
@@ -218,6 +222,17 @@ mod tests {
             writes.note(9_000, 1, Ok(()));
             assert_eq!(writes.median_ms(), Some(1_000));
         }
+    }
+
+    #[test]
+    fn the_slower_of_both_disks_counts() {
+        let slowest = |syncs_ms: [u64; 2]| {
+            let disk = |ms| Writes { durations_ms: [ms; WRITES_TIMED].into(), ..Writes::default() };
+            let disks = syncs_ms.map(|ms| Arc::new(Mutex::new(disk(ms)))).into();
+            let (needed, period) = (Arc::default(), Duration::ZERO);
+            DiskProbe { disks, needed, period, previous_daemon: None }.slowest_sync()
+        };
+        assert_eq!([slowest([2, 700]), slowest([300, 2])], [Some((700, true)), Some((300, false))]);
     }
 
     #[test]

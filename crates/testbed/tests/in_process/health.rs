@@ -266,3 +266,46 @@ fn an_agent_on_a_silent_node_with_a_hold_is_named() {
         assert!(!bed.get_agent("f/a").await.condition.unwrap().serving);
     });
 }
+
+#[test]
+fn new_agents_are_out_of_service_only_once_their_queue_stands_still() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        for agent in ["f/a", "f/b"] {
+            create(bed, agent, |it| (it.state, it.starts) = (State::Provisioning.into(), 0)).await;
+        }
+        pass(30).await;
+        restart(bed, "f/a", |_| {}).await;
+        pass(35).await;
+        assert_eq!(bed.problem("AGENT_NOT_SERVING").await, None);
+        pass(20).await;
+        assert_eq!(bed.problem("AGENT_NOT_SERVING").await.unwrap().subject, agent_name("f/b"));
+    });
+}
+
+#[test]
+fn the_status_needs_no_thread_for_blocking_work() {
+    /// The limit of tokio, unless a program sets another one.
+    const THREADS: usize = 512;
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let hold = |_| {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let wait = move || released.recv_timeout(Duration::from_secs(30));
+            (release, tokio::task::spawn_blocking(wait))
+        };
+        let holders: Vec<_> = (0..THREADS).map(hold).collect();
+        assert_eq!(status(bed).await.agents, 1);
+        assert!(holders.iter().all(|(_, thread)| !thread.is_finished()));
+    });
+}
+
+#[test]
+fn nobody_hears_that_agents_have_stopped_while_a_leader_answers() {
+    run(async |bed| {
+        let client = bed.node(1).client(&bed.grant("v", GrantRole::Viewer, &[]).await);
+        let sentences = fleet_client::silence::KnownNodes::of_voters(&[]).explain(&client).await;
+        assert!(sentences[0].starts_with("A leader works"), "{sentences:?}");
+    });
+}

@@ -275,7 +275,7 @@ impl Scrape {
 
 async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
     api.linearize().await?;
-    let (status, agents) = api.survey(&Caller::Certificate).await?;
+    let (status, agents) = api.survey(&Caller::Certificate).await;
     let write = move || {
         let scrape = Scrape(Registry::new());
         scrape.of_cluster(&status);
@@ -295,7 +295,8 @@ async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
         longest.with_label_values::<&str>(&[]).set(fleet_raft::longest_apply().as_secs_f64());
         TextEncoder::new().encode_to_string(&scrape.0.gather())
     };
-    let written = tokio::task::spawn_blocking(write).await;
+    // The usual scrape is short, and must not wait while the threads for blocking work are taken.
+    let written = if has_agents { tokio::task::spawn_blocking(write).await } else { Ok(write()) };
     let written = written.map_err(|_| Status::unavailable("the node is stopping"))?;
     written.map_err(|error| Status::internal(error.to_string()))
 }

@@ -24,7 +24,7 @@ use fleet_control::{
 use fleet_proto::v1::{ClusterStatus, watch_service_server::WatchServiceServer};
 use fleet_runtime::Timers;
 use tokio::time::{Instant, sleep};
-use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
+use tonic::{codec::CompressionEncoding, service::RoutesBuilder};
 
 use crate::Api;
 
@@ -55,8 +55,8 @@ const LATE_RENEWALS: u64 = 2;
 
 impl Api {
     /// Returns the status without the fields that change all the time, and the facts about agents.
-    async fn survey(&self, caller: &Caller) -> Result<(ClusterStatus, board::AllFacts), Status> {
-        let mut counts = self.survey_agents(caller.clone()).await?;
+    async fn survey(&self, caller: &Caller) -> (ClusterStatus, board::AllFacts) {
+        let mut counts = self.survey_agents(caller.clone()).await;
         let facts = counts.facts.take().unwrap_or_default();
         let (mut status, profile) = self.raft.read(|state| {
             (self.status(state, counts, caller), state.cluster().map(|cluster| cluster.profile))
@@ -70,7 +70,7 @@ impl Api {
             node.lease_age =
                 late.and_then(|age| Duration::from_secs(age.as_secs()).try_into().ok());
         }
-        Ok((status, facts))
+        (status, facts)
     }
 }
 
@@ -91,8 +91,8 @@ async fn survey_in_term(api: &Api, timers: Timers) {
     loop {
         let is_confirmed = duty.wait(Box::pin(api.linearize())).await.is_ok();
         let began = Instant::now();
-        match duty.wait(api.survey(&Caller::Certificate)).await {
-            Ok((status, facts)) if is_confirmed => api.board.update(status, facts),
+        match duty.wait(Box::pin(api.survey(&Caller::Certificate))).await {
+            (status, facts) if is_confirmed => api.board.update(status, facts),
             _ => api.board.suspend(),
         }
         let pause = WATCHED_PAUSE.max(began.elapsed() * PAUSE_PER_SURVEY);

@@ -79,7 +79,7 @@ impl Reader {
             _ if !self.caller.is_limited() => round.status.clone(),
             Some((_, at)) if at.elapsed() < LIMITED_PAUSE && round.after > 0 => return Ok(None),
             _ => {
-                let mut status: ClusterStatus = self.api.survey(&self.caller).await?.0;
+                let mut status: ClusterStatus = self.api.survey(&self.caller).await.0;
                 listing::shorten(&mut status);
                 self.api.board.date(&mut status.problems);
                 Arc::new(status)

@@ -247,7 +247,7 @@ pub async fn run(global: &Global) -> Result<ExitCode> {
     let nodes: KnownNodes = crate::client::known_nodes(global)?;
     let mut stream = match watch::open(&client, "").await {
         Err(status) if exit::is_unanswered(&status) => {
-            eprintln!("{}", nodes.explain().await.join("\n"));
+            eprintln!("{}", nodes.explain(&client).await.join("\n"));
             return Err(status.into());
         }
         opened => opened?,

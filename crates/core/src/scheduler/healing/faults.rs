@@ -45,8 +45,16 @@ impl Signs {
 
     /// Returns whether these signs could give a sound node a condition.
     pub fn are_suspicious(&self) -> bool {
-        let Self { calls, unordered, providers, full_disk, failed_disk, sync_ms, uncalled_ms: _ } =
-            self;
+        let Self {
+            calls,
+            unordered,
+            providers,
+            full_disk,
+            failed_disk,
+            sync_ms,
+            uncalled_ms: _,
+            are_homes_slowest: _,
+        } = self;
         calls.values().any(|call| *call != Call::Works)
             || providers.values().any(Result::is_err)
             || full_disk.is_some()
@@ -126,7 +134,8 @@ impl Examination<'_> {
             ConditionKind::RuntimeMissing => self.runtimes(),
             ConditionKind::DiskSlow => match self.own.sync_ms {
                 Some(ms) if ms >= SLOW_SYNC_MS => {
-                    self.fault(kind, &format!("a sync took {ms} ms"), Vec::new())
+                    let disk = if self.own.are_homes_slowest { "HOMEs" } else { "data directory" };
+                    self.fault(kind, &format!("a sync of the {disk} took {ms} ms"), Vec::new())
                 }
                 Some(ms) if ms < SLOW_SYNC_MS / 2 => Reading::Clear,
                 _ => Reading::Unknown,

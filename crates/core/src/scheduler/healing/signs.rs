@@ -26,8 +26,10 @@ pub struct Signs {
     pub full_disk: Option<String>,
     /// Description of a disk that fails or hangs, so that the node does not renew its lease.
     pub failed_disk: Option<String>,
-    /// Typical duration of the latest syncs in the data directory, in milliseconds.
+    /// Typical duration of the latest syncs on the slowest disk, in milliseconds.
     pub sync_ms: Option<u64>,
+    /// True if that disk is the one of the HOMEs, and not that of the data directory.
+    pub are_homes_slowest: bool,
 }
 
 /// The result of a call from one node to another.

@@ -41,6 +41,7 @@ struct NodeLoad {
     memory: Option<NodeMemory>,
     full_disk: Option<String>,
     sync_ms: Option<u64>,
+    are_homes_slowest: bool,
 }
 
 /// The latest measurements of all hosts.
@@ -94,6 +95,7 @@ impl Loads {
                 memory: answer.memory,
                 full_disk: answer.full_disk,
                 sync_ms: answer.sync_ms,
+                are_homes_slowest: answer.are_homes_slowest,
             },
         );
     }
@@ -126,7 +128,12 @@ impl Loads {
     pub(crate) fn disk_signs(&self, node: NodeId) -> Option<Signs> {
         let all = self.all();
         let load = all.get(&node).filter(|load| load.at.elapsed() < 4 * PAUSE)?;
-        Some(Signs { full_disk: load.full_disk.clone(), sync_ms: load.sync_ms, ..Signs::default() })
+        Some(Signs {
+            full_disk: load.full_disk.clone(),
+            sync_ms: load.sync_ms,
+            are_homes_slowest: load.are_homes_slowest,
+            ..Signs::default()
+        })
     }
 
     /// Returns the free share of each disk of a node.
