@@ -216,6 +216,10 @@ fn dead_are_heard(mutant: Option<&'static str>) -> bool {
     let after = heard().split_once('2').is_some_and(|(_, later)| later.contains('1'));
     let _ = receiver.kill();
     let _ = receiver.wait();
+    // Other programs of the machine suffer from the setting, so the egress lease must do alone.
+    let search = ["-qx", "1", "/proc/sys/net/ipv4/tcp_orphan_retries"];
+    let is_set: bool = cluster.spawn_on(3, "grep", &search).wait().unwrap().success();
+    assert_eq!(is_set, mutant == Some("no-egress-lease"));
     after
 }
 
@@ -256,11 +260,6 @@ fn is_heard_under_the_next_daemon(mutant: Option<&'static str>) {
 #[test]
 fn killed_agents_send_nothing() {
     assert!(!dead_are_heard(None), "a killed agent's bytes arrived after its successor's");
-}
-
-#[test]
-fn the_egress_lease_alone_silences_killed_agents() {
-    assert!(!dead_are_heard(Some("orphans-repeat")), "bytes were sent after the lease");
 }
 
 #[test]

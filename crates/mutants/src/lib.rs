@@ -39,8 +39,6 @@ pub enum Mutant {
     /// `no-egress-lease`: the node has no lease on outgoing packets, as on a kernel that does not
     /// support one.
     NoEgressLease,
-    /// `orphans-repeat`: the kernel retransmits the queued data of killed agents up to six times.
-    OrphansRepeat,
     /// `panics`: a thread of the daemon panics once [`panic_if_asked`] finds the file that asks for
     /// it.
     Panics,
@@ -68,7 +66,6 @@ impl Mutant {
             Self::NoRealtimePriority => "no-realtime-priority",
             Self::KilledIsNotSilent => "killed-is-not-silent",
             Self::NoEgressLease => "no-egress-lease",
-            Self::OrphansRepeat => "orphans-repeat",
             Self::Panics => "panics",
             Self::FencingHangs => "fencing-hangs",
             Self::OneFleetForPorts => "one-fleet-for-ports",

@@ -31,10 +31,12 @@ const CHECK_PAUSE: Duration = Duration::from_secs(60);
 /// was cut off, this data would arrive when the network heals, after another node has started the
 /// agent. Two mechanisms prevent this for agents that were killed at the end of a lease, and each
 /// of them is enough. `leased` says whether the first one works, which covers strict agents only.
+/// The second one is only checked here, and waits for [`silence_orphans`].
 /// Agents cannot reach the `blocked` addresses either.
 pub fn restrict(leased: &Result<(), String>, blocked: &[IpAddr]) -> Vec<String> {
     set_blocked(blocked);
-    let loud = silence_orphans().err().map(|orphans| {
+    let loud = fs::File::options().write(true).open(ORPHAN_RETRIES).err().map(|why| {
+        let orphans: String = format!("{ORPHAN_RETRIES}: {why}");
         let (whose, why) = match leased {
             Ok(()) => ("killed sticky agents'", orphans),
             Err(lease) => ("killed agents'", format!("{lease}; {orphans}")),
@@ -88,13 +90,13 @@ pub fn can_be_leased(agents: &Group) -> Result<(), String> {
 
 /// Makes the kernel close connections without an owner at the next resend. Data that is still
 /// queued when a lease ends has been resent before. This also frees the ports of the connections
-/// soon.
-fn silence_orphans() -> Result<(), String> {
+/// soon. The setting holds for all programs of the machine, so only an agent that needs it sets it.
+pub(super) fn silence_orphans() {
     if planted(Mutant::KilledIsNotSilent) {
-        return Ok(());
+        return;
     }
-    let times = if planted(Mutant::OrphansRepeat) { "6" } else { "1" };
-    fs::write(ORPHAN_RETRIES, times).map_err(|why| format!("{ORPHAN_RETRIES}: {why}"))
+    // `restrict` has reported a node that cannot write the setting.
+    let _ = fs::write(ORPHAN_RETRIES, "1");
 }
 
 /// Blocks the metadata service for the uids of agents with routing rules. Returns the reason if

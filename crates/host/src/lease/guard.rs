@@ -318,6 +318,7 @@ impl Guard {
     /// If the kernel refuses to block traffic of this group.
     pub(crate) fn cover(&self, group: &Group) -> io::Result<Option<Lease>> {
         if !self.shared.leases_egress {
+            super::egress::silence_orphans();
             return Ok(self.current());
         }
         let Some((held, lease)) = self.shared.egress()? else { return Ok(None) };
@@ -331,6 +332,7 @@ impl Guard {
         if self.shared.leases_egress {
             return self.cover(group).map(drop);
         }
+        super::egress::silence_orphans();
         if let Err(error) = EgressLease::lift(group) {
             let group = group.path().display();
             tracing::warn!(%group, %error, "cannot lift the egress lease of an adopted agent");
