@@ -71,6 +71,11 @@ impl Folder for Attached {
         )
     }
 
+    fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
+        let is_file: bool = self.files.contains_key(&key_of(from));
+        self.read_with(from, if is_file { GitIgnored::Store } else { GitIgnored::Skip }, add)
+    }
+
     /// The sender chooses the files. A `.gitignore` among them shows that it may have sent all.
     fn read_with(
         &mut self,
@@ -81,12 +86,8 @@ impl Folder for Attached {
         ensure!(
             ignored == GitIgnored::Store || !self.has_gitignore,
             "gitignored: the server reads no .gitignore: send neither that file nor the files that \
-             it lists"
+             it lists, or state `gitignored: store`"
         );
-        self.read(from, add)
-    }
-
-    fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
         let folder = key_of(from);
         let mut is_found = false;
         for (key, file) in self.files.range(folder.clone()..) {
@@ -109,5 +110,20 @@ impl Folder for Attached {
              server reads no path"
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_beside_a_gitignore_needs_a_stated_choice() {
+        let file = |path: &str| ManifestFile { path: path.into(), ..ManifestFile::default() };
+        let mut sent = Attached::new(vec![file(".gitignore"), file("app/.env")]).unwrap();
+        let refusal = sent.read("app", &mut |_| Ok(())).unwrap_err();
+        assert!(refusal.to_string().contains("gitignored: store"), "{refusal}");
+        sent.read_with("app", GitIgnored::Store, &mut |_| Ok(())).unwrap();
+        sent.read("app/.env", &mut |_| Ok(())).unwrap();
     }
 }

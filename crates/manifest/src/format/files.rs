@@ -24,13 +24,13 @@ pub trait Folder {
     /// path below that folder.
     ///
     /// # Errors
-    /// When there is no such file, or when `add` fails.
+    /// When there is no such file, when Git may ignore files of the folder, or when `add` fails.
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()>;
 
     /// Works like [`Folder::read`], with a stated choice for the files that Git ignores.
     ///
     /// # Errors
-    /// As for [`Folder::read`].
+    /// When there is no such file, or when `add` fails.
     fn read_with(
         &mut self,
         from: &str,
@@ -51,7 +51,7 @@ pub trait Folder {
 pub enum GitIgnored {
     /// The files are left out.
     Skip,
-    /// The files are stored without a warning.
+    /// The files are stored.
     Store,
 }
 

@@ -21,7 +21,7 @@ impl Folder for Directory<'_> {
     }
 
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
-        gitignore::warn(&self.0.join(from));
+        gitignore::refuse_ignored(&self.0.join(from))?;
         self.read_with(from, GitIgnored::Store, add)
     }
 
@@ -71,6 +71,24 @@ impl Folder for Directory<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_that_git_ignores_need_a_stated_choice() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(".gitignore"), ".env").unwrap();
+        fs::write(folder.path().join(".env"), "KEY=swordfish").unwrap();
+        let refusal = Directory(folder.path()).read(".", &mut |_| Ok(())).unwrap_err();
+        assert!(refusal.to_string().contains("Git ignores \".env\""), "{refusal}");
+        for (choice, expected) in [(GitIgnored::Skip, 1), (GitIgnored::Store, 2)] {
+            let mut files: Vec<ManifestFile> = Vec::new();
+            let mut add = |file: ManifestFile| {
+                files.push(file);
+                Ok(())
+            };
+            Directory(folder.path()).read_with(".", choice, &mut add).unwrap();
+            assert_eq!(files.len(), expected);
+        }
+    }
 
     #[test]
     fn a_missing_file_and_a_link_in_a_folder_are_named() {

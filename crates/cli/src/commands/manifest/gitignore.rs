@@ -9,8 +9,6 @@ use anyhow::{Result, bail, ensure};
 use fleet_text::words::some_of;
 use ignore::WalkBuilder;
 
-use crate::output::note;
-
 /// Most files and folders that are visited. A fleet can store far fewer.
 const ENTRIES_MAX: usize = 100_000;
 
@@ -53,21 +51,17 @@ fn ignored(source: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Names the ignored files of a folder that is about to be stored.
-pub(super) fn warn(source: &Path) {
-    if !source.is_dir() {
-        return;
-    }
-    let shown = source.display();
-    match ignored(source) {
-        Ok(names) if names.is_empty() => {}
-        Ok(names) => note(format!(
-            "warning: Git ignores {} in {shown}, but the cluster stores and exports all files: write \
-             `gitignored: skip` or `gitignored: store` beside `from` in the manifest",
-            some_of(&names)
-        )),
-        Err(error) => note(format!("warning: {shown} may have files that Git ignores: {error}")),
-    }
+/// Refuses a folder with files that Git ignores. Skipping them could drop the output of a build.
+pub(super) fn refuse_ignored(source: &Path) -> Result<()> {
+    let names: Vec<String> = if source.is_dir() { ignored(source)? } else { Vec::new() };
+    ensure!(
+        names.is_empty(),
+        "Git ignores {} in {}, and such files often hold keys: remove them, or write `gitignored: \
+         skip` or `gitignored: store` beside `from` in a manifest",
+        some_of(&names),
+        source.display()
+    );
+    Ok(())
 }
 
 #[cfg(test)]
