@@ -37,7 +37,7 @@ fleets:
         text: |
           write the digest
           - briefly
-      spare: {agent: 'b*', cron: 0 9 */2 1 1, text: rest, catch_up: 5m, paused: true,
+      spare: {agent: 'b*', cron: 0 9 */2 1 +1, text: rest, catch_up: 5m, paused: true,
         attempts: 1, attempt_timeout: 90m}
 ";
 
@@ -186,8 +186,9 @@ fn a_manifest_states_schedules_callers_and_descriptions() {
     let said = run("apply -", &wrong, 1).err;
     has(&said, &["line 8: schedule shop/digest: zone", "no agent nobody", "nothing was created"]);
     has(&run("plan -", SCHEDULES, 1).out, &["create schedule  shop/digest", "pause schedule"]);
+    has(&run("apply -", &SCHEDULES.replace("+1", "1"), 1).err, &["shop/spare", "crontab"]);
     for line in ["apply -", "plan -"] {
-        has(&run(line, SCHEDULES, 0).err, &["warning: schedule shop/spare", "crontab"]);
+        run(line, SCHEDULES, 0);
     }
     let exported = run("export", "", 0).out;
     has(&exported, &["description: sums up", "callers:", "- briefly", "paused: true"]);

@@ -8,7 +8,7 @@ use fleet_control::{
         sealing::{keyed_number, open_text, seal_text},
     },
     leader::tasks::{
-        cron::{Times, invalid_line, warnings},
+        cron::{Times, check_new, invalid_line, warnings},
         schedules::task_of,
     },
     proposer::SMALL,
@@ -126,6 +126,9 @@ impl ScheduleService for Api {
         stated.text =
             keyed_number(&self.secrets.agent_token_key, stated.text.as_bytes()).to_string();
         let (times, next) = next_time(&terms)?;
+        if stored.as_ref().is_none_or(|old| old.terms.cron != terms.cron) {
+            check_new(&terms.cron)?;
+        }
         let is_done = self.is_done(&request.request_id, &request).await?;
         let old = stored.filter(|_| !(is_done && request.only_new));
         if request.only_new && old.is_some() {

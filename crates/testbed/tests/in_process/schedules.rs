@@ -91,35 +91,33 @@ fn a_time_fires_once() {
 }
 
 #[test]
-fn a_line_keeps_its_times_and_warns_where_crontab_differs() {
+fn a_line_keeps_its_times_and_is_refused_where_it_misleads() {
     with_agent(async |bed| {
         // The test begins on Tuesday, the first of January, at noon.
-        for (line, days, warning) in [
-            ("0 8 */2 * 1", "03 05 07", "write \"0 8 */2 * +1\""),
-            ("0 8 */2 * +1", "07 21 11", ""),
-            ("0 8 */1 * MON", "02 03 04", "crontab needs both"),
-            ("0 8 */1 * +MON", "07 14 21", ""),
-            ("0 8 1-7 * */7", "02 03 04", "write \"0 8 1-7 * +*/7\""),
-            ("0 8 1-7 * +*/7", "06 03 03", ""),
-            ("0 8 1-31/2 * 1", "03 05 07", ""),
-            ("0 8 */2 * *", "03 05 07", ""),
-            ("0 8 * * */2", "03 05 06", ""),
-            ("0 8 L * ?", "31 28 31", ""),
-            ("0 8 * * 1#2", "14 11 11", ""),
-            ("*/90 * * * *", "01 01 01", "\"*/90\" means the same as \"0\""),
-            ("0 */48 * * *", "02 03 04", "begins anew each day"),
-            ("*/60 */24 * * *", "02 03 04", ""),
-            ("@daily", "02 03 04", ""),
+        for (line, days) in [
+            ("0 8 */2 * +1", "07 21 11"),
+            ("0 8 */1 * +MON", "07 14 21"),
+            ("0 8 1-7 * +*/7", "06 03 03"),
+            ("0 8 1-31/2 * 1", "03 05 07"),
+            ("0 8 */2 * *", "03 05 07"),
+            ("0 8 * * */2", "03 05 06"),
+            ("0 8 L * ?", "31 28 31"),
+            ("0 8 * * 1#2", "14 11 11"),
+            ("*/60 */24 * * *", "02 03 04"),
+            ("@daily", "02 03 04"),
         ] {
             let answer = set(bed, at(line)).await.unwrap();
             let found: Vec<_> = answer.next_times.iter().map(|time| &time[12..14]).collect();
             assert_eq!(found.join(" "), days, "{line}");
-            assert_eq!(answer.warnings.is_empty(), warning.is_empty(), "{line}");
-            assert_has(&answer.warnings.concat(), warning);
-            assert_eq!(stored(bed).await.warnings, answer.warnings);
+            assert!(answer.warnings.is_empty() && stored(bed).await.warnings.is_empty(), "{line}");
         }
         let long = Duration::from_secs(8 * 86_400).try_into().ok();
         for (schedule, advice) in [
+            (at("0 8 */2 * 1"), "write \"0 8 */2 * +1\""),
+            (at("0 8 */1 * MON"), "crontab needs both"),
+            (at("0 8 1-7 * */7"), "write \"0 8 1-7 * +*/7\""),
+            (at("*/90 * * * *"), "\"*/90\" means the same as \"0\""),
+            (at("0 */48 * * *"), "begins anew each day"),
             (at("0/5 * * * *"), "write \"0-59/5\""),
             (at("0 12,22-6 * * *"), "write \"12,22-23,0-6\""),
             (at("0 8 * * FRI-MON"), "write \"FRI-6,0-MON\""),

@@ -1,7 +1,7 @@
 //! Computes the times of a cron line in a time zone.
 //!
-//! A line never changes its meaning, because stored schedules must keep their times. A line that
-//! crontab reads differently gets a warning instead.
+//! A line never changes its meaning, because stored schedules must keep their times. So a new line
+//! that would fire at other times than it seems to is refused.
 
 use croner::{
     Cron,
@@ -45,7 +45,7 @@ impl Field {
         }
     }
 
-    /// Warns of a step that is longer than the period of the field.
+    /// Describes a step that is longer than the period of the field.
     fn long_step(&self, item: &str) -> Option<String> {
         let (range, step): (&str, &str) = item.split_once('/')?;
         let step: u32 = step.parse().ok()?;
@@ -113,7 +113,7 @@ fn fault(parser: &CronParser, line: &str) -> Option<Status> {
     })
 }
 
-/// Warns of a line whose days crontab combines differently.
+/// Describes a line whose days crontab combines differently.
 ///
 /// Crontab needs both the day and the weekday if either field begins with `*`. The parser does so
 /// only for a `*` without a step, or for a `+` before the weekday.
@@ -124,7 +124,8 @@ fn other_days(texts: &[&str]) -> Option<String> {
     (!needs_both && (day.starts_with('*') || weekday.starts_with('*'))).then(|| {
         format!(
             "the line fires when the day fits {day:?} or the weekday fits {weekday:?}, but crontab \
-             needs both: write \"{minute} {hour} {day} {month} +{weekday}\" for crontab's times"
+             needs both: write \"{minute} {hour} {day} {month} +{weekday}\" for crontab's times, \
+             or a range such as 1-31/2 in place of */2 for these times"
         )
     })
 }
@@ -138,6 +139,12 @@ pub fn warnings(line: &str) -> Vec<String> {
         .filter_map(|(text, field)| text.split(',').find_map(|item| field.long_step(item)))
         .chain(other_days(&texts))
         .collect()
+}
+
+/// Refuses a line that has [`warnings`].
+pub fn check_new(line: &str) -> Result<(), Status> {
+    let Some(why) = warnings(line).into_iter().next() else { return Ok(()) };
+    Err(invalid_field("CRON_INVALID", "schedule.cron", line, why))
 }
 
 fn timestamp(time: &ZonedDateTime) -> Option<Timestamp> {
@@ -220,6 +227,21 @@ mod tests {
         let expected =
             ["Sat 2027-10-30 02:30 CEST", "Sun 2027-10-31 02:30 CEST", "Mon 2027-11-01 02:30 CET"];
         assert_eq!(autumn, expected);
+    }
+
+    #[test]
+    fn a_stored_line_that_misleads_keeps_its_times() {
+        for (line, expected) in [
+            ("0 8 */2 * 1", "03 05 07"),
+            ("0 8 */1 * MON", "02 03 04"),
+            ("0 8 1-7 * */7", "02 03 04"),
+            ("*/90 * * * *", "01 01 01"),
+            ("0 */48 * * *", "02 03 04"),
+        ] {
+            let times: Vec<String> = next_three(line, "2030-01-01T12:00:00Z");
+            let days: Vec<&str> = times.iter().map(|time| &time[12..14]).collect();
+            assert_eq!(days.join(" "), expected, "{line}");
+        }
     }
 
     #[test]
