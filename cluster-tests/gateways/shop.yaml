@@ -3,7 +3,7 @@ fleets:
   shop:
     secrets: [bot, model, webhook]
     config:
-      fleet-cluster: { locked: false, test: { message: "Are you open?", reply: you open } }
+      fleet-cluster: { locked: false, people_trust_each_other: true, test: { message: "Are you open?", reply: you open } }
       models:
         mode: replace
         providers:

@@ -11,7 +11,7 @@ fleets:
   cedar:
     files: {workspace/SOUL.md: You answer the guests.}
     config:
-      fleet-cluster: {locked: true}
+      fleet-cluster: {locked: true, people_trust_each_other: true}
       tools: {deny: [exec]}
       session: {dmScope: per-channel-peer}
       channels: {whatsapp: {dmPolicy: pairing}}

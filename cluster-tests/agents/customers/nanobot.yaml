@@ -12,6 +12,7 @@ fleets:
         environment: &environment { SSL_CERT_FILE: $SHARED/roots.pem }
         secret_environment: { BOT_TOKEN: polling }
         config:
+          fleet-cluster: { people_trust_each_other: true }
           channels:
             telegram:
               enabled: true
@@ -25,6 +26,7 @@ fleets:
         environment: *environment
         secret_environment: { BOT_TOKEN: webhook, SIGNATURE: signature }
         config:
+          fleet-cluster: { people_trust_each_other: true }
           channels:
             telegram:
               enabled: true
@@ -42,6 +44,7 @@ fleets:
         environment: *environment
         secret_environment: { BOT_TOKEN: stored, SIGNATURE: signature }
         config:
+          fleet-cluster: { people_trust_each_other: true }
           channels:
             telegram:
               enabled: true
@@ -57,6 +60,7 @@ fleets:
         model: main/judge
         secret_environment: { MATRIX_TOKEN: matrix }
         config:
+          fleet-cluster: { people_trust_each_other: true }
           channels:
             matrix:
               enabled: true
@@ -70,6 +74,7 @@ fleets:
         model: main/judge
         secret_environment: { MAIL_PASSWORD: mail }
         config:
+          fleet-cluster: { people_trust_each_other: true }
           channels:
             email:
               enabled: true

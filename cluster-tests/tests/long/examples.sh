@@ -132,7 +132,8 @@ audit() {
   has "^unix://$PWD/" "$(fleet-cluster agent exec team/gateway -- printenv DOCKER_HOST)"
   has "^$PWD/no-docker" "$(fleet-cluster agent exec team/gateway -- sh -c 'command -v docker')"
   follow secrets 'Audit an OpenClaw'
-  sed -i -e 's/dmPolicy: allowlist/dmPolicy: open/' -e 's/\["4711"\]/["*"]/' team.yaml
+  sed -i -e 's/dmPolicy: allowlist/dmPolicy: open/' -e 's/\["4711"\]/["*"]/' \
+    -e 's/^    config:$/&\n      fleet-cluster: {people_trust_each_other: true}/' team.yaml
   fleet-cluster apply team.yaml
   if follow secrets 'Audit an OpenClaw' >findings; then fail "the audit passes an open channel"; fi
   has '^security.exposure.open_groups_with_elevated: Open group.DM policy' "$(<findings)"

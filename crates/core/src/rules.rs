@@ -17,6 +17,9 @@ pub const OLDEST_PEER_RELEASE: &str = "0.7.0";
 /// `refusals_skip_fallbacks`, and that migrates the cluster's settings to these keys.
 pub const RULES_OF_SETTINGS_AS_KEYS: u32 = 14;
 
+/// First version whose hosts know the key `fleet-cluster.people_trust_each_other` of a `config`.
+pub const RULES_OF_TRUST: u32 = 14;
+
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 

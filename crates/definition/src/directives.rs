@@ -21,6 +21,8 @@ pub const OF_PROCESS: [&str; 2] = ["stop", "expand"];
 pub struct Directives {
     /// True if the agent may not add keys to its configuration file.
     pub(crate) locked: bool,
+    /// True if the people who write to the agent may share its shell and its conversations.
+    pub people_trust_each_other: Option<bool>,
     /// Message that the agent must answer after a change.
     pub test: Option<TestMessage>,
     /// Properties of the agent's model.

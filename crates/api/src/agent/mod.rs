@@ -30,6 +30,7 @@ mod parse;
 mod plan;
 mod retry;
 mod serving;
+pub(crate) mod sharing;
 mod slowest_loss;
 mod tuning;
 mod versions;

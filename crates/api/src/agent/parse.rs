@@ -59,7 +59,7 @@ impl Api {
         defaults: &FleetDefaults,
     ) -> Result<Vec<ParsedAgent>, Status> {
         let parse = |(index, one): (usize, &CreateAgentRequest)| {
-            self.parse_one(one, defaults).map_err(|refusal| {
+            self.parse_one(Some(fleet), one, defaults).map_err(|refusal| {
                 let place =
                     if path.is_empty() { String::new() } else { format!("{path}[{index}]") };
                 let subject = format!("{fleet}/{:.60}", one.agent_id);
@@ -72,6 +72,7 @@ impl Api {
     /// Reads one request of a call, and checks its configuration together with that of its fleet.
     pub(super) fn parse_one(
         &self,
+        fleet: Option<&FleetName>,
         request: &CreateAgentRequest,
         defaults: &FleetDefaults,
     ) -> Result<ParsedAgent, Status> {
@@ -79,6 +80,8 @@ impl Api {
         self.check_bot(&wanted.spec, defaults)?;
         self.check_overlay(&defaults.config, &wanted)?;
         self.check_serving(&defaults.config, &wanted.spec, &defaults.secrets, &defaults.variables)?;
+        let id = fleet.map(|fleet| AgentId { fleet: fleet.clone(), agent: wanted.name.clone() });
+        self.check_sharing(id.as_ref(), &defaults.config, &wanted.spec)?;
         Ok(wanted)
     }
 

@@ -254,7 +254,7 @@ impl Api {
             };
             let mut agents = Vec::with_capacity(planned.requests.len());
             for (index, request) in planned.requests.iter().enumerate() {
-                let wanted = self.parse_one(request, &defaults).and_then(|wanted| {
+                let wanted = self.parse_one(name.as_ref(), request, &defaults).and_then(|wanted| {
                     self.check_versions(std::iter::once(&wanted.spec)).map(|()| wanted)
                 });
                 match wanted {

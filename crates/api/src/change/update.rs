@@ -227,13 +227,14 @@ impl Api {
         let others = self.raft.read(|state| {
             let changed: BTreeSet<_> = op.agents.iter().map(|it| &it.name).collect();
             let agents = state.fleet_agents(&op.fleet).filter(|it| !changed.contains(&it.id.agent));
-            let mut specs: Vec<_> = agents.map(|it| it.wanted()).collect();
-            specs.dedup();
-            specs.into_iter().cloned().collect::<Vec<_>>()
+            let mut specs: Vec<_> = agents.map(|it| (&it.id, it.wanted())).collect();
+            specs.dedup_by_key(|(_, spec)| *spec);
+            specs.into_iter().map(|(id, spec)| (id.clone(), spec.clone())).collect::<Vec<_>>()
         });
         let mut others = others.iter().filter(|_| !op.agents_only);
-        others.try_for_each(|spec| {
+        others.try_for_each(|(id, spec)| {
             self.check_bot(spec, fleet)?;
+            self.check_sharing(Some(id), &op.config, spec)?;
             self.check_serving(&op.config, spec, &op.secrets, &fleet.variables)
         })
     }

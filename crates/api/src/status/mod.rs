@@ -11,7 +11,7 @@
 //! - `webhook_problems.rs` finds the problems about webhooks.
 //! - `route_problems.rs` finds the problems about model routes.
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
-//! - `shared_bots.rs` hints at agents whose guests are not kept apart.
+//! - `shared_bots.rs` finds agents whose guests are not kept apart.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `causes.rs` links problems to their causes.
 //! - `listing.rs` limits the problems in an answer.

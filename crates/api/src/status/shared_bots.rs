@@ -1,4 +1,4 @@
-//! Hints at agents without the key `bot` whose guests share a conversation or a shell.
+//! Finds the agents without the key `bot` whose guests share a conversation or a shell.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -16,6 +16,7 @@ use fleet_types::AgentId;
 use tokio::time::Instant;
 
 use super::problems::problem;
+use crate::agent::sharing::REMEDY;
 
 /// Least time between two searches, because the status is computed several times a second.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
@@ -65,21 +66,19 @@ impl Search {
 }
 
 impl SharedBots {
-    /// Returns one hint for each kind of sharing among the agents that a caller sees.
+    /// Returns one problem for each kind of sharing among the agents that a caller sees.
     pub(crate) fn find(&self, state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
         let mut search = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if search.at.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
             search.repeat(state, runtimes);
         }
-        let hint = |(shared, agents): (&String, &Vec<AgentId>)| {
+        let describe = |(shared, agents): (&String, &Vec<AgentId>)| {
             let seen = || agents.iter().filter(|id| caller.sees(&id.fleet));
             let subject = resource::agent(seen().next()?);
             let names = some_of(&Vec::from_iter(seen().map(ToString::to_string)));
             let message = format!("several people can write to {names}, and they share {shared}");
-            let action = "move the channels from `config` to `bot.channels`, and set \
-                          `bot.audience` to invited or everyone";
-            Some(Problem { subject, ..problem("GUESTS_NOT_SEPARATED", message, action) })
+            Some(Problem { subject, ..problem("GUESTS_NOT_SEPARATED", message, REMEDY) })
         };
-        search.agents.iter().filter_map(hint).collect()
+        search.agents.iter().filter_map(describe).collect()
     }
 }

@@ -43,7 +43,7 @@ const MOVES_SHOWN: usize = 3;
 const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 8] = [
+const HINTS: [&str; 7] = [
     "GUESTS_WAITING",
     "OWNER_UNREACHABLE",
     "MODEL_ENDS",
@@ -51,7 +51,6 @@ const HINTS: [&str; 8] = [
     "NODE_DEGRADED",
     "SWAP_UNUSED",
     "BACKUP_REPAIRED",
-    "GUESTS_NOT_SEPARATED",
 ];
 
 fn is_hint(problem: &Problem) -> bool {
@@ -238,10 +237,7 @@ fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     let overlooked = |problem: &Problem| {
         ignored.contains(&problem.reason)
             || (is_hint(problem) && !args.strict)
-            || matches!(
-                problem.reason.as_str(),
-                "GUESTS_NOT_SEPARATED" | "GUESTS_WAITING" | "OWNER_UNREACHABLE"
-            )
+            || matches!(problem.reason.as_str(), "GUESTS_WAITING" | "OWNER_UNREACHABLE")
             || problem.reason == "NODES_UNEVEN"
     };
     problems.iter().all(overlooked)
@@ -368,7 +364,7 @@ mod tests {
         let hint = [problem("NODE_DEGRADED", "")];
         assert!(is_healthy(&hint, &args("", false)) && !is_healthy(&hint, &args("", true)));
         assert!(is_healthy(&hint, &args("node-degraded", true)));
-        assert!(is_healthy(&[problem("GUESTS_NOT_SEPARATED", "")], &args("", true)));
+        assert!(!is_healthy(&[problem("GUESTS_NOT_SEPARATED", "")], &args("", false)));
         assert!(is_healthy(
             &[problem("GUESTS_WAITING", ""), problem("OWNER_UNREACHABLE", "")],
             &args("", true)

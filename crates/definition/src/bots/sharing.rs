@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{config_merge::paths_at, definition::Definition};
+use crate::{config_merge::paths_at, definition::Definition, directives::Directives};
 
 /// Values by dotted keys. One key must have one of its values, or a list with such a value.
 type AnyOf = BTreeMap<String, Vec<Value>>;
@@ -45,10 +45,14 @@ impl Sharing {
 
 impl Definition {
     /// Returns the things that several people can share with this configuration, in words.
+    /// Returns nothing if the configuration states that these people trust each other.
     pub fn shared_by_guests(&self, config: &Value) -> Vec<&str> {
         let Some((sharing, table)) = self.sharing.as_ref().zip(self.channels.as_ref()) else {
             return Vec::new();
         };
+        if Directives::of(config).is_ok_and(|it| it.people_trust_each_other == Some(true)) {
+            return Vec::new();
+        }
         let active = table.stated_in(config);
         let has_guests = paths_at(config, &table.stated).iter().any(|(path, channel)| {
             path.last().is_some_and(|name| active.contains(name)) && sharing.admits_several(channel)

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use fleet_core::{ChangeFleet, Command, Operation};
 use fleet_definition::{
     Runtimes,
     launch_plan::{NodeContext, overlay},
@@ -392,19 +393,70 @@ fn a_bot_runs_without_the_conflicts_that_an_undo_has_brought_back() {
     assert_eq!(mapped(conflicts, &[("GATEWAY_TUNING", ""), ("GATEWAY_BOT", "{}")]), clean);
 }
 
+/// Removes the `config` of fleet f past the checks of the API.
+async fn store_without_fleet_config(bed: &Testbed) {
+    let raft = bed.node(1).key_replacement().raft;
+    let change = raft.read(|state| {
+        let fleet = state.fleets().values().next().unwrap();
+        ChangeFleet {
+            fleet: fleet.name.clone(),
+            config: String::new(),
+            labels: fleet.labels.clone(),
+            wants: Default::default(),
+            ports: 0,
+            priority: 0,
+            secrets: Vec::new(),
+            shared: Default::default(),
+            models: fleet.models.clone(),
+            agents: Vec::new(),
+            at_once: 0,
+            known: None,
+            agents_only: false,
+            trial_ms: 0,
+            restart: false,
+        }
+    });
+    let command = Command {
+        at: fleet_runtime::clock::now(),
+        request: None,
+        operation: Operation::ChangeFleet(change),
+        audit: None,
+        by_admin: true,
+        planned_at: None,
+    };
+    let results = raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap();
+    assert!(results[0].is_ok(), "{results:?}");
+}
+
 #[test]
-fn the_status_hints_at_guests_who_share_a_shell_until_the_agent_has_a_bot() {
+fn several_people_share_a_shell_only_if_the_manifest_states_their_trust() {
+    const TRUST: &str = "fleet-cluster: {people_trust_each_other: true}";
+    let manifest = |people: &str, of_fleet: &str| {
+        let config = format!("{{channels: {{telegram: {{enabled: true, allowFrom: {people}}}}}}}");
+        let agent = format!("{{runtime: nanobot, config: {config}}}");
+        format!("fleets: {{f: {{config: {{{of_fleet}}}, agents: {{a: {agent}}}}}}}")
+    };
     run(async |bed| {
-        let raw = "fleets: {f: {agents: {
-  a: {runtime: nanobot, config: {channels: {telegram: {enabled: true, allowFrom: ['*']}}}},
-  own: {runtime: nanobot, config: {channels: {telegram: {enabled: true, allowFrom: ['1']}}}}}}}";
-        apply(bed, raw).await.unwrap();
+        let assert_refused = async || {
+            let said = format!("{:?}", apply(bed, &manifest("['1', '2']", "")).await);
+            assert!(said.contains("would share a shell") && said.contains(TRUST), "{said}");
+        };
+        assert_refused().await;
+        apply(bed, &manifest("['1']", "")).await.unwrap();
+        assert_refused().await;
+        apply(bed, &manifest("['1', '2']", TRUST)).await.unwrap();
+        assert_refused().await;
+        assert!(bed.problem("GUESTS_NOT_SEPARATED").await.is_none());
+
+        // An earlier release has stored the same definition without the key.
+        store_without_fleet_config(bed).await;
         let find = async || bed.problem("GUESTS_NOT_SEPARATED").await;
-        let hint = within(30, "the hint", find).await;
-        assert_eq!(hint.severity(), v1::problem::Severity::Hint);
-        assert!(hint.message.contains("write to f/a, and they share a shell"), "{}", hint.message);
-        start(bed).await;
-        within(60, "the end of the hint", async || find().await.is_none().then_some(())).await;
+        let problem = within(30, "the problem", find).await;
+        assert_eq!(problem.severity(), v1::problem::Severity::Warning);
+        assert!(problem.message.contains("write to f/a, and they share a shell"), "{problem:?}");
+        apply(bed, &manifest("['1', '3']", "")).await.unwrap();
+        apply(bed, &manifest("['1', '3']", TRUST)).await.unwrap();
+        within(60, "the end of the problem", async || find().await.is_none().then_some(())).await;
     });
 }
 

@@ -253,6 +253,9 @@ pub fn open(
     let text: String = read_checkout(&format!("cluster-tests/agents/customers/{file}"));
     let text: String = text.replace("$RUNTIME", traits.manifest.trim_end_matches(".yaml"));
     let text: String = text.replace("$SHARED", &cluster.shared().to_string_lossy());
+    // Release 0.7.0 lets people share a shell unasked, and does not know the key.
+    let trust: &str = "fleet-cluster: { people_trust_each_other: true }";
+    let text: String = if options.upgrade_from.is_some() { text.replace(trust, "") } else { text };
     let mut manifest: Value = serde_yaml_ng::from_str(&text)?;
     let offered: Value = manifest["fleets"]["shop"]["agents"].take();
     manifest["fleets"]["shop"]["models"] = routes(options);

@@ -62,6 +62,9 @@ pub struct Import {
     /// State that the previous gateway has stopped for good, although the source has its lock file
     #[arg(long)]
     source_is_stopped: bool,
+    /// Let all people who can write to the agent share its shell and its conversations
+    #[arg(long)]
+    people_trust_each_other: bool,
     /// Runtime whose rules apply
     #[arg(long, default_value = "openclaw")]
     runtime: String,
@@ -164,6 +167,12 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     }
     for note in config::derive(&mut config, &rules, &moves, |path| source.has(path))? {
         eprintln!("{note}");
+    }
+    if args.people_trust_each_other
+        && let Some(keys) = config.as_object_mut()
+        && let Some(directives) = keys.entry("fleet-cluster").or_insert(json!({})).as_object_mut()
+    {
+        directives.insert("people_trust_each_other".into(), true.into());
     }
     spec.config_json = config.to_string();
     let shown = masked::yaml(&spec.config_json);
