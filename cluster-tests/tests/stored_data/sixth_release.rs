@@ -136,11 +136,17 @@ fn assert_knowledge(cluster: &Cluster, stored: &TempDir) {
     let files = cluster.json(&["knowledge", "list", BOT]);
     let differs = differences("knowledge", &json_of(stored, "knowledge.json"), &files);
     assert!(differs.is_empty(), "{differs:#?}");
-    // Only the stems in the stored index connect "closing" with "close".
-    for (word, text) in [("vert", "PRICE350"), ("closing", "HOUR18")] {
-        let found = cluster.ok(&["knowledge", "search", BOT, word]);
-        assert!(found.contains(text), "{word}: {found}");
-    }
+    // That release may have misread its files.
+    let found: String = cluster.ok(&["knowledge", "search", BOT, "vert"]);
+    assert!(!found.contains("PRICE350"), "{found}");
+    let has_problem = || cluster.cli(&["status", "-o", "json"]).out.contains("KNOWLEDGE_OUTDATED");
+    until(30, "the problem", || has_problem().then_some(()));
+    let path = cluster.shared().join("prices.csv");
+    fs::write(&path, "Product;Price\nThé vert;PRICE350\n").unwrap();
+    cluster.ok(&["knowledge", "add", BOT, path.to_str().unwrap()]);
+    cluster.ok(&["knowledge", "remove", BOT, "hours.md"]);
+    assert!(cluster.ok(&["knowledge", "search", BOT, "vert"]).contains("PRICE350"));
+    until(30, "the end of the problem", || (!has_problem()).then_some(()));
     // The stored test demands a search.
     cluster.ok(&["agent", "test", BOT]);
 }

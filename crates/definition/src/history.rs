@@ -273,6 +273,7 @@ pub struct Reply {
     pub other_passages: Vec<Passage>,
     pub note: String,
     pub coverage: Coverage,
+    pub outdated_files: u32,
     pub unembedded: Vec<Embedded>,
 }
 

@@ -83,7 +83,7 @@ fn put(store: &Store, part: &Part) -> Result<Value> {
 
 fn answer() -> Result<Value> {
     let store = Store::of(Path::new(&env::var("HOME")?));
-    Ok(match serde_json::from_str(&io::read_to_string(io::stdin())?)? {
+    let mut reply: Value = match serde_json::from_str(&io::read_to_string(io::stdin())?)? {
         Request::Put(part) => put(&store, &part)?,
         Request::List => {
             let database = store.open()?;
@@ -105,7 +105,10 @@ fn answer() -> Result<Value> {
         Request::PutVectors { embedder, vectors } => {
             json!({"coverage": store.change(|it| vectors::put(it, &embedder, &vectors))?})
         }
-    })
+    };
+    let outdated = store::files(&store.open()?)?.into_iter().filter(|it| it.outdated);
+    reply["outdated_files"] = outdated.count().into();
+    Ok(reply)
 }
 
 fn main() -> Result<()> {

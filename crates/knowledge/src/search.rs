@@ -14,7 +14,7 @@ use serde::Serialize;
 
 pub(crate) use self::words::for_index;
 use crate::{
-    store::{self, Found, StoredFile},
+    store::{self, Found, OUTDATED, StoredFile},
     vectors::{self, Coverage, Meaning},
 };
 
@@ -36,6 +36,9 @@ const TRIVIAL_SCORE: f64 = 0.001;
 /// The marks of the readers, each with its explanation for the model.
 const MARKS: [(&str, &str); 2] =
     [("~~", " ~~Text~~ is struck out, and no longer valid."), ("^(", " ^(Text) is raised.")];
+
+/// Keeps the model from concluding that something does not exist.
+const UNAVAILABLE: &str = "Some files are unavailable until the owner adds them again.";
 
 /// Scores by the ids of the passages. Higher is better.
 pub(crate) type Scores = HashMap<i64, f64>;
@@ -79,7 +82,8 @@ fn whole_text(database: &Connection, count: u32) -> Result<Option<Vec<Found>>> {
     if count as usize > WHOLE_BYTES_MAX / FRAME_BYTES {
         return Ok(None);
     }
-    let all = store::passages(database, "true", [], count as usize)?;
+    let all =
+        store::passages(database, &format!("file_id NOT IN ({OUTDATED})"), [], count as usize)?;
     let bytes: usize = all.iter().map(|it| it.bytes() + FRAME_BYTES).sum();
     Ok((bytes <= WHOLE_BYTES_MAX).then_some(all))
 }
@@ -106,23 +110,41 @@ fn list_files(files: &[StoredFile]) -> String {
     names.join(", ")
 }
 
+fn remove_outdated(database: &Connection, mut rankings: [&mut Scores; 2]) -> Result<()> {
+    let mut select =
+        database.prepare(&format!("SELECT id FROM passages WHERE file_id IN ({OUTDATED})"))?;
+    for id in select.query_map([], |row| row.get(0))? {
+        let id: i64 = id?;
+        for scores in &mut rankings {
+            scores.remove(&id);
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn run(
     database: &Connection,
     query: &str,
     meaning: Option<&Meaning>,
 ) -> Result<Outcome> {
-    let files = store::files(database)?;
-    let count = files.iter().map(|it| it.passages).sum();
+    let (outdated, files): (Vec<StoredFile>, Vec<StoredFile>) =
+        store::files(database)?.into_iter().partition(|it| it.outdated);
+    let count_in = |files: &[StoredFile]| -> u32 { files.iter().map(|it| it.passages).sum() };
+    let count: u32 = count_in(&files);
     let coverage = meaning.map(|it| vectors::coverage(database, Some(&it.embedder))).transpose()?;
     if files.is_empty() {
-        let note = "There are no files yet.".into();
+        let note = if outdated.is_empty() { "There are no files yet." } else { UNAVAILABLE }.into();
         return Ok(Outcome { passages: vec![], other_passages: vec![], total: 0, note, coverage });
     }
     let mut matches = words::score(database, query)?;
-    forms::add_scores(database, query, count, &mut matches)?;
-    let by_meaning = meaning.map(|it| vectors::score(database, it)).transpose()?;
+    forms::add_scores(database, query, count + count_in(&outdated), &mut matches)?;
+    let mut by_meaning: Scores =
+        meaning.map(|it| vectors::score(database, it)).transpose()?.unwrap_or_default();
+    if !outdated.is_empty() {
+        remove_outdated(database, [&mut matches, &mut by_meaning])?;
+    }
     let mut passages = Vec::new();
-    for id in best(&joined(&matches, &by_meaning.unwrap_or_default()), PASSAGES_MAX) {
+    for id in best(&joined(&matches, &by_meaning), PASSAGES_MAX) {
         passages.extend(store::passages(database, "passages.id = ?", [id], 1)?);
     }
     let mut bytes = 0;
@@ -146,6 +168,7 @@ pub(crate) fn run(
         passages.iter().chain(&other_passages).any(|it| it.text.contains(mark))
     });
     let legend = String::from_iter(marks.map(|it| it.1));
-    let note = format!("{advice}{legend}\nThe files: {}", list_files(&files));
+    let lack: String = if outdated.is_empty() { String::new() } else { format!(" {UNAVAILABLE}") };
+    let note = format!("{advice}{legend}{lack}\nThe files: {}", list_files(&files));
     Ok(Outcome { passages, other_passages, total, note, coverage })
 }

@@ -34,8 +34,14 @@ const TRIGGERS: &str = "
         BEGIN DELETE FROM readings WHERE id = old.id; END;
     CREATE TRIGGER vector_ends AFTER DELETE ON passages
         BEGIN DELETE FROM vectors WHERE id = old.id; END;";
-/// Raise this after the mend of a reader, so that the list asks for the files again.
-const READING_VERSION: u32 = 1;
+/// Raise this after the mend of a reader, and name the files that it concerns in [`OUTDATED`].
+const READING_VERSION: u32 = 2;
+/// Selects the files that are out of the search, because an earlier release may have misread them.
+/// Release 0.6.0 has noted no reading, and 0.7.0 has warned of its doubts.
+pub(crate) const OUTDATED: &str = "
+    SELECT id FROM files LEFT JOIN readings USING (id) WHERE version IS NULL OR version = 1 AND (
+        warning LIKE '%white texts%' OR warning LIKE '%hidden rows and columns are read%'
+        OR warning LIKE '%side by side%' OR warning LIKE '%headings go on%')";
 const FILES_MAX: u32 = 500;
 const STORE_BYTES_MAX: u64 = 500 << 20;
 
@@ -47,7 +53,7 @@ pub(crate) struct StoredFile {
     updated_ms: i64,
     warning: String,
     pub(crate) request_id: String,
-    outdated: bool,
+    pub(crate) outdated: bool,
     pub(crate) language: String,
     pub(crate) first_passages: Vec<Found>,
 }
@@ -78,8 +84,10 @@ fn has_additions(database: &Connection) -> Result<bool> {
 }
 
 pub(crate) fn files(database: &Connection) -> Result<Vec<StoredFile>> {
-    let mut select =
-        database.prepare("SELECT * FROM files LEFT JOIN readings USING (id) ORDER BY file")?;
+    let mut select = database.prepare(&format!(
+        "SELECT *, id IN ({OUTDATED}) AS outdated FROM files LEFT JOIN readings USING (id)
+        ORDER BY file"
+    ))?;
     let all = select.query_map([], |row| {
         Ok(StoredFile {
             file: row.get("file")?,
@@ -88,7 +96,7 @@ pub(crate) fn files(database: &Connection) -> Result<Vec<StoredFile>> {
             updated_ms: row.get("updated_ms")?,
             warning: row.get("warning")?,
             request_id: row.get("request_id")?,
-            outdated: row.get::<_, Option<u32>>("version")? < Some(READING_VERSION),
+            outdated: row.get("outdated")?,
             language: row.get::<_, Option<String>>("language")?.unwrap_or_default(),
             first_passages: Vec::new(),
         })

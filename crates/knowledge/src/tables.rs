@@ -23,6 +23,8 @@ use crate::passages::{Document, HEADING_LETTERS_MAX, one_line};
 const SAMPLE_ROWS: usize = 30;
 /// Most lines of a title or a letterhead.
 const TITLE_ROWS_MAX: usize = 6;
+const SIDE_BY_SIDE: &str = "values have no headings, because a heading repeats or a column is \
+                            empty: stack tables that stand side by side";
 
 #[derive(Clone)]
 pub(crate) struct Cell {
@@ -92,6 +94,8 @@ struct Table {
     lead: Option<String>,
     /// True if a row has lacked that name with none above it, as beside a centred merged cell.
     has_stray_leads: bool,
+    /// True if the rows may belong to two tables side by side, which no section is known to cover.
+    is_double: bool,
 }
 
 impl Table {
@@ -192,7 +196,12 @@ impl Table {
         }
         let resumes: bool = row.follows_gap && self.widest > 0 && self.fresh_sections == 0;
         if resumes && !self.headings.cells.is_empty() {
-            document.warn("headings go on below an empty row: give a second table its own");
+            self.headings = Row::default();
+            document
+                .warn("values below an empty row have no headings: repeat them, or remove the row");
+        }
+        if self.is_double {
+            self.sections.clear();
         }
         if resumes && !self.sections.is_empty() {
             self.sections.clear();
@@ -208,7 +217,7 @@ impl Table {
                     "a table has rows without their first cell, so check what they belong to",
                 );
             }
-        } else if row.cells.len() > 2 && self.widest > 2 {
+        } else if row.cells.len() > 2 && self.widest > 2 && !self.is_double && !resumes {
             document.warn("a table has no clear headings, so its values stand without them");
         }
         self.widest = self.widest.max(row.cells.len());
@@ -240,12 +249,13 @@ pub(crate) fn add_rows(document: &mut Document, rows: impl IntoIterator<Item = R
         }
         match judge(&table, &headings, &below[depth..]) {
             Verdict::Headings => {
-                if has_twins(&headings) {
-                    document.warn("a heading repeats: if tables stand side by side, stack them");
-                } else if is_parted(&headings, &below[depth..]) {
-                    document.warn("a column is empty: if tables stand side by side, stack them");
-                }
+                let is_double = has_twins(&headings) || is_parted(&headings, &below[depth..]);
                 table.begin(headings);
+                if is_double {
+                    document.warn(SIDE_BY_SIDE);
+                    table.widest = take(&mut table.headings).cells.len();
+                    table.is_double = true;
+                }
                 for row in [row].into_iter().chain(ahead.drain(..depth)) {
                     table.add(document, &row, &Row::default())?;
                 }

@@ -7,7 +7,7 @@ use zip::ZipArchive;
 
 use crate::{
     documents::{
-        marks::{HIDDEN_TEXTS, Look, Runs, WHITE_TEXTS, address_in, is_white},
+        marks::{Color, HIDDEN_TEXTS, Look, Runs, SIZE_MIN, address_in},
         xml::{Element, part, relations, walk},
     },
     passages::Document,
@@ -48,11 +48,14 @@ fn tick(symbol: &Element) -> Option<&'static str> {
     })
 }
 
-/// Returns whether the settings of a run, a paragraph or a cell colour its background.
-fn is_shaded(settings: &Element) -> bool {
-    let fill: Option<&str> = settings.child("shd").and_then(|it| it.get("fill"));
-    fill.is_some_and(|it| it != "auto" && !is_white(it))
-        || settings.setting("highlight").is_some_and(|it| !matches!(it, "none" | "white"))
+/// Returns the background in the settings of a run, a paragraph or a cell.
+fn fill_of(settings: &Element) -> Option<Color> {
+    match settings.setting("highlight") {
+        None | Some("none") => Color::parse(settings.child("shd")?.get("fill")?),
+        Some("white") => Some(Color::WHITE),
+        Some("black") => Some(Color::BLACK),
+        Some(_) => Some(Color::Mixed),
+    }
 }
 
 /// Returns the elements of a name, also those inside content controls.
@@ -73,14 +76,19 @@ impl Reader {
         let all = Vec::from_iter(owners.filter_map(|it| it.child("rPr")));
         let is_on = |name| all.iter().find_map(|it| it.switch(name)) == Some(true);
         let height = all.iter().find_map(|it| it.setting("position")?.parse::<i32>().ok());
+        let setting = |name| all.iter().find_map(|it| it.setting(name));
+        // Unlike a black shading, a black highlight leaves the automatic colour black.
+        let automatic = (setting("highlight") == Some("black")).then_some(Color::BLACK);
+        let half_points = setting("sz").and_then(|it| it.parse::<f64>().ok());
         Look {
             is_struck: is_on("strike") || is_on("dstrike"),
             is_raised: all.iter().find_map(|it| it.setting("vertAlign")) == Some("superscript")
                 || height.is_some_and(|half_points| half_points > 4),
             is_bold: is_on("b"),
             is_hidden: is_on("vanish"),
-            is_white: all.iter().find_map(|it| it.setting("color")).is_some_and(is_white),
-            is_filled: all.iter().copied().any(is_shaded),
+            is_tiny: half_points.is_some_and(|it| it < 2.0 * SIZE_MIN),
+            color: setting("color").and_then(Color::parse).or(automatic),
+            fill: all.iter().copied().find_map(fill_of),
         }
     }
 
@@ -106,15 +114,15 @@ impl Reader {
         match element.name.as_str() {
             "p" => {
                 style = element.child("pPr").and_then(|it| it.setting("pStyle"));
-                look.is_filled |= element.child("pPr").is_some_and(is_shaded)
-                    || self.chain(style).filter_map(|it| it.child("pPr")).any(is_shaded);
+                let mut owners = [element].into_iter().chain(self.chain(style));
+                look.fill = owners.find_map(|it| fill_of(it.child("pPr")?)).or(look.fill);
             }
-            "tc" => look.is_filled |= element.child("tcPr").is_some_and(is_shaded),
+            "tc" => look.fill = element.child("tcPr").and_then(fill_of).or(look.fill),
             "r" => {
                 let own = self.look(element, style);
                 look = Look {
                     is_hidden: look.is_hidden || own.is_hidden,
-                    is_filled: look.is_filled || own.is_filled,
+                    fill: own.fill.or(look.fill),
                     ..own
                 };
             }
@@ -165,8 +173,7 @@ impl Reader {
     fn runs(&mut self, element: &Element, document: &mut Document) -> Runs {
         let mut runs = Runs::default();
         self.push_text(&mut runs, element, None, Look::default());
-        document.tally(HIDDEN_TEXTS, usize::from(runs.has_hidden()));
-        document.tally(WHITE_TEXTS, usize::from(runs.has_white_on_white()));
+        document.tally(HIDDEN_TEXTS, usize::from(runs.has_unseen()));
         document.tally("symbols that are left out", take(&mut self.unread_symbols));
         runs
     }

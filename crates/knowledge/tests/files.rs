@@ -139,7 +139,12 @@ fn the_first_format_keeps_opening() {
     let home = Home::new();
     fs::write(home.0.path().join(".fleet-knowledge.sqlite"), sample("format-1.sqlite")).unwrap();
     home.put("a.txt", b"nougat");
-    assert_eq!(home.best("tea"), "Product: Tea | Price: 3");
+    assert_eq!(home.best("nougat"), "nougat");
+    let listed = home.ask(&json!({"op": "list_knowledge"}));
+    assert_eq!(
+        (&listed["files"][1]["passages"], &listed["outdated_files"]),
+        (&json!(4), &json!(1))
+    );
 }
 
 #[test]

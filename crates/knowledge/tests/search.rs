@@ -228,12 +228,31 @@ fn the_index_of_an_earlier_release_works_and_asks_for_its_files_again() {
         Vec::from_iter(reply["files"].as_array().unwrap().iter().map(|it| it["outdated"].clone()))
     };
     assert_eq!(outdated(), [true, true]);
-    assert_eq!(texts(&home.search("Saft")["passages"]), ["Product: Apfelsaft | Price: 3"]);
     let model = embedder("m", [127, 0]);
     home.put_vectors(&model, &home.lacking(&model));
-    assert!(texts(&home.search_by(&model, "rain")["passages"])[0].contains("Umbrella"));
     home.put("laden.txt", &format!("{GERMAN}\n"));
     assert_eq!(outdated(), [true, false]);
+    for reply in [home.search("Apfelsaft"), home.search_by(&model, "rain")] {
+        let text: String = reply.to_string();
+        assert!(text.contains("laden.txt") && !text.contains("Product"), "{text}");
+        assert!(text.contains("unavailable") && reply["outdated_files"] == 1, "{text}");
+    }
+}
+
+#[test]
+fn a_file_leaves_the_search_if_the_last_release_has_doubted_it() {
+    for (warning, is_found) in [
+        ("hidden sheets are left out", true),
+        ("white texts that the bot reads, so delete any that are secret: 1", false),
+        ("numbers lack their formats, and hidden rows and columns are read", false),
+        ("a heading repeats: if tables stand side by side, stack them", false),
+        ("headings go on below an empty row: give a second table its own", false),
+    ] {
+        let home = Home::with_index("vectors");
+        let database = rusqlite::Connection::open(home.index()).unwrap();
+        database.execute("UPDATE files SET warning = ?", [warning]).unwrap();
+        assert_eq!(home.search("Saft").to_string().contains("Apfelsaft"), is_found, "{warning}");
+    }
 }
 
 /// Release 0.6.0 has replaced `laden.txt` in this index, as after a failover during an upgrade.

@@ -124,7 +124,7 @@ export function knowledgeScreen(name) {
   /** @type {(stored: Api.KnowledgeFile) => HTMLElement} */
   const row = ({ file, sizeBytes, updateTime, warning, outdated }) => element("li.entry",
     element("div", element("b", element("bdi", file)), element("p.dim", `${size(Number(sizeBytes))} · ${moment(updateTime)}`),
-      outdated && element("p.bad", "Add this file again. An earlier release may have misread it."),
+      outdated && element("p.bad", "Add this file again. An earlier release may have misread it, so the bot does not use it."),
       warning && element("p.bad", warning)),
     button("Remove", () => report(outcome, async () => {
       if (!await askFirst(`Remove ${file}?`, "The bot will no longer find its text.", "Remove now")) return;

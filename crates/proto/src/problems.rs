@@ -103,6 +103,8 @@ pub const KINDS: &[ProblemKind] = &[
     kind("TASKS_FAILED", Warning, "{} has newly failed tasks", "task list {} --state failed"),
     kind("SCHEDULE_TASK_FAILED", Warning, "the task of schedule {} has failed", "schedule get {}"),
     kind("MODEL_CALLS_FAILING", Warning, "the model calls of {} keep failing", "agent logs {}"),
+    kind("GUESTS_NOT_SEPARATED", Warning, "guests of {} are not kept apart", "agent get {}"),
+    kind("KNOWLEDGE_OUTDATED", Warning, "{} needs some files again", "knowledge list {}"),
     kind("SEARCH_BY_WORDS", Warning, "{} searches only by words", "knowledge embed {}"),
     kind("WEBHOOKS_FAILING", Warning, "the webhooks of {} keep failing", "agent get {}"),
     kind("WEBHOOKS_WAITING", Warning, "stored webhooks wait for {}", "agent get {}"),
@@ -124,7 +126,6 @@ pub const KINDS: &[ProblemKind] = &[
     kind("GUESTS_WAITING", Hint, "guests of {} wait for a person", "conversation list {}"),
     kind("OWNER_UNREACHABLE", Hint, "nobody hears when {} calls a person", "notify list"),
     kind("MODEL_ENDS", Hint, "the provider shuts a model of {} down", "agent list {}"),
-    kind("GUESTS_NOT_SEPARATED", Hint, "guests of {} are not kept apart", "agent get {}"),
     kind("NODES_UNEVEN", Hint, "working agents keep the nodes uneven", "rebalance"),
     kind("NODE_DEGRADED", Hint, "{} lacks a feature", "node get {}"),
 ];

@@ -66,13 +66,8 @@ fn skill_is_judged(input: &Input) -> Option<()> {
     flaw(&Bot::default(), "menu/SKILL.md", &input.bytes).map(drop)
 }
 
-// A library reads the workbooks that our readers call damaged. Each of the following workbooks has
-// a flaw at which that library gives up, so that all finds lie in our readers.
-
-/// The flaw is the state of the first sheet.
 fn read_xlsx(styles: &str, texts: &str, sheet: &str) -> Option<String> {
-    const MAIN: &str = r#"<workbook><sheets><sheet name="h" state="odd" r:id="1"/>
-        <sheet name="s" r:id="1"/></sheets></workbook>"#;
+    const MAIN: &str = r#"<workbook><sheets><sheet name="s" r:id="1"/></sheets></workbook>"#;
     const RELATIONS: &str = r#"<Relationships><Relationship Id="1" Target="1.xml"/>
         <Relationship Id="2" Type="/styles" Target="2.xml"/>
         <Relationship Id="3" Type="/sharedStrings" Target="3.xml"/></Relationships>"#;
@@ -86,7 +81,6 @@ fn read_xlsx(styles: &str, texts: &str, sheet: &str) -> Option<String> {
     read("a.xlsx", &zipped(&parts))
 }
 
-/// The flaw is the lack of the part `mimetype`.
 fn read_ods(content: &str) -> Option<String> {
     read("a.ods", &zipped(&[("content.xml", content.as_bytes())]))
 }
@@ -96,11 +90,10 @@ fn record(kind: u16, data: &[u8]) -> Option<Vec<u8>> {
     Some([&kind.to_le_bytes()[..], &length.to_le_bytes()[..], data].concat())
 }
 
-/// The flaw is the code page.
 fn read_xls(globals: &[u8], sheet: &[u8]) -> Option<String> {
     let begin: Vec<u8> = record(0x809, &[0, 6, 5, 0])?;
     let end: Vec<u8> = record(0x0a, &[])?;
-    let mut stream: Vec<u8> = [&begin[..], &record(0x42, &[1, 0])?[..], globals].concat();
+    let mut stream: Vec<u8> = [&begin[..], globals].concat();
     // The record that names the sheet has 13 bytes.
     let offset: u32 = (stream.len() + 13 + end.len()).try_into().ok()?;
     stream.extend(record(0x85, &[&offset.to_le_bytes()[..], &b"\0\0\x01\0s"[..]].concat())?);

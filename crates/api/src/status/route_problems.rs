@@ -22,7 +22,8 @@ use super::problems::{called, problem};
 struct Reports<'a> {
     /// A node and the reason why calls fail there, by `fleet/route` or `fleet/route/agent`.
     ///
-    /// The key `fleet/agent embeddings=route/model` has the reason why a bot searches by words.
+    /// The key `fleet/agent embeddings=route/model` has the reason why a bot searches by words,
+    /// and `fleet/agent outdated` the number of the files that a bot needs again.
     failures: BTreeMap<String, (NodeId, String)>,
     /// The reason why no node reaches a provider, by its URL.
     unreached: BTreeMap<String, String>,
@@ -120,6 +121,21 @@ impl<'a> Reports<'a> {
         running.collect()
     }
 
+    /// Describes a running bot with files that are out of its search.
+    fn outdated_files(&self, agent: &Agent) -> Option<Problem> {
+        let id = &agent.id;
+        agent.spec.bot.as_ref().filter(|it| it.knowledge && agent.desired != Desired::Stopped)?;
+        let (_, count) = self.failures.get(&format!("{id} outdated"))?;
+        let message = format!(
+            "bot {id} leaves {count} of its files out, which an earlier release may have misread"
+        );
+        let action = format!("add the files again that `fleet-cluster knowledge list {id}` marks");
+        Some(Problem {
+            subject: resource::agent(id),
+            ..problem("KNOWLEDGE_OUTDATED", message, &action)
+        })
+    }
+
     /// Describes a running bot whose present model for embeddings does not serve its search.
     fn search_by_words(&self, agent: &Agent) -> Option<Problem> {
         let id = &agent.id;
@@ -169,6 +185,7 @@ pub(crate) fn find(state: &State, meters: &Meters, links: &Links, caller: &Calle
     };
     for fleet in state.fleets().values().filter(is_watched) {
         found.extend(state.fleet_agents(&fleet.name).filter_map(|it| reports.search_by_words(it)));
+        found.extend(state.fleet_agents(&fleet.name).filter_map(|it| reports.outdated_files(it)));
         for name in fleet.models.routes.keys() {
             if let Some((lack, action)) = reports.lack(state, fleet, name) {
                 let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);

@@ -75,8 +75,11 @@ fn passage(it: &v1::KnowledgePassage) -> String {
 
 fn show(format: Format, all: &v1::ListKnowledgeResponse) -> Result<()> {
     let row = |it: &v1::KnowledgeFile| {
-        let again =
-            if it.outdated { "add it again: an earlier release may have misread it" } else { "" };
+        let again = if it.outdated {
+            "not searched, because an earlier release may have misread it: add it again"
+        } else {
+            ""
+        };
         vec![
             it.file.clone(),
             it.size_bytes.to_string(),

@@ -1,4 +1,5 @@
-//! Remembers why bots with `embeddings` search by words, so that `status` can say so.
+//! Remembers why bots with `embeddings` search by words, and which bots need files again, so
+//! that `status` can say so.
 //!
 //! Searches and uploads note what they meet. Besides, the node looks once at the files of each bot
 //! that is new to it or has another model, so that the warning waits for no guest.
@@ -27,6 +28,8 @@ struct Warning {
 #[derive(Default)]
 struct State {
     by_bot: BTreeMap<AgentId, Warning>,
+    /// Numbers of the files that an earlier release may have misread.
+    outdated: BTreeMap<AgentId, u32>,
     checked_at: Option<Instant>,
     is_checking: bool,
 }
@@ -45,6 +48,11 @@ impl SearchWarnings {
         self.state().by_bot.insert(bot.clone(), Warning { stated: stated.into(), why: why.into() });
     }
 
+    /// Notes the number of a bot's files that are out of the search until they are added again.
+    pub fn note_outdated(&self, bot: &AgentId, files: u32) {
+        self.state().outdated.insert(bot.clone(), files);
+    }
+
     /// Forgets the bots that have left or changed, and looks at the files of unknown ones.
     pub(super) fn check_new_bots(&self, backend: &Arc<dyn Backend>, routes: &SetRoutesRequest) {
         let mut state = self.state();
@@ -55,8 +63,10 @@ impl SearchWarnings {
         let bots = routes.fleets.iter().flat_map(|(fleet, routes)| {
             routes.bots.keys().filter_map(move |bot| parse_agent(fleet, bot).ok())
         });
-        let stated = bots.filter_map(|id| backend.bot_of(&id).map(|bot| (id, bot.embeddings)));
-        let mut unknown = BTreeMap::from_iter(stated.filter(|it| !it.1.is_empty()));
+        let searching = |id: &AgentId| backend.bot_of(id).filter(|bot| bot.knowledge);
+        state.outdated.retain(|id, _| searching(id).is_some());
+        let stated = bots.filter_map(|id| searching(&id).map(|bot| (id, bot.embeddings)));
+        let mut unknown = BTreeMap::from_iter(stated);
         state.by_bot.retain(|id, it| unknown.get(id) == Some(&it.stated));
         unknown.retain(|id, _| !state.by_bot.contains_key(id));
         if unknown.is_empty() {
@@ -75,10 +85,14 @@ impl SearchWarnings {
         });
     }
 
-    /// Returns the warnings by `fleet/agent embeddings=route/model`.
+    /// Returns the warnings by `fleet/agent embeddings=route/model`, and the numbers of outdated
+    /// files by `fleet/agent outdated`.
     pub(super) fn reports(&self) -> Vec<(String, String)> {
         let state = self.state();
         let open = state.by_bot.iter().filter(|(_, it)| !it.why.is_empty());
-        open.map(|(id, it)| (format!("{id} embeddings={}", it.stated), it.why.clone())).collect()
+        let open = open.map(|(id, it)| (format!("{id} embeddings={}", it.stated), it.why.clone()));
+        let outdated = state.outdated.iter().filter(|(_, files)| **files > 0);
+        open.chain(outdated.map(|(id, files)| (format!("{id} outdated"), files.to_string())))
+            .collect()
     }
 }

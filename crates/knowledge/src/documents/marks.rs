@@ -1,9 +1,50 @@
 //! Writes into a text what its look means: `~~struck~~`, `^(raised)` and `link (address)`.
 
 pub(crate) const HIDDEN_TEXTS: &str = "hidden texts that are left out";
-/// The readers know no picture or table style behind a text, so they only warn of white text.
-pub(crate) const WHITE_TEXTS: &str =
-    "white texts that the bot reads, so delete any that are secret";
+/// Nobody reads letters below this size, in points.
+pub(crate) const SIZE_MIN: f64 = 2.0;
+/// Two colours look the same if red, green and blue each differ by less.
+const CONTRAST_MIN: u8 = 16;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Color {
+    Rgb([u8; 3]),
+    /// An entry of a palette or a theme, with its tint in percent.
+    Numbered(u16, i8),
+    /// A pattern, a gradient or an unknown colour, which differs from every colour.
+    Mixed,
+}
+
+impl Color {
+    pub(crate) const WHITE: Self = Self::Rgb([0xff; 3]);
+    pub(crate) const BLACK: Self = Self::Rgb([0; 3]);
+
+    /// Takes six hexadecimal digits, which may follow `#` or an opacity.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let digits: &str = text.get(text.len().checked_sub(6)?..)?;
+        let [_, red, green, blue] = u32::from_str_radix(digits, 16).ok()?.to_be_bytes();
+        Some(Self::Rgb([red, green, blue]))
+    }
+
+    /// Returns an entry of Excel's usual palette; none for the automatic colour.
+    pub(crate) fn of_palette(index: u32) -> Option<Self> {
+        match index {
+            0 | 8 => Some(Self::BLACK),
+            1 | 9 => Some(Self::WHITE),
+            64.. => None,
+            _ => Some(Self::Numbered(index.try_into().ok()?, 0)),
+        }
+    }
+
+    fn is_like(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Rgb(one), Self::Rgb(other)) => {
+                one.into_iter().zip(other).all(|(one, other)| one.abs_diff(other) < CONTRAST_MIN)
+            }
+            _ => self == other && self != Self::Mixed,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Look {
@@ -11,14 +52,18 @@ pub(crate) struct Look {
     pub(crate) is_raised: bool,
     pub(crate) is_bold: bool,
     pub(crate) is_hidden: bool,
-    pub(crate) is_white: bool,
-    /// True if the background has a colour, on which white text is visible.
-    pub(crate) is_filled: bool,
+    pub(crate) is_tiny: bool,
+    /// None for the automatic colour, which stands out from each background.
+    pub(crate) color: Option<Color>,
+    /// The background; none for white paper. The readers know no picture or shape behind a text.
+    pub(crate) fill: Option<Color>,
 }
 
-/// Takes hexadecimal digits, which may follow `#` or an opacity.
-pub(crate) fn is_white(color: &str) -> bool {
-    color.to_ascii_lowercase().ends_with("ffffff")
+impl Look {
+    fn is_unseen(self) -> bool {
+        let ground: Color = self.fill.unwrap_or(Color::WHITE);
+        self.is_hidden || self.is_tiny || self.color.is_some_and(|it| it.is_like(ground))
+    }
 }
 
 /// A text whose parts differ in their look.
@@ -44,23 +89,27 @@ impl Runs {
     }
 
     pub(crate) fn is_bold(&self) -> bool {
-        self.with_words().all(|it| it.is_bold)
+        self.with_words().all(|it| it.is_bold || it.is_unseen())
     }
 
     pub(crate) fn has_hidden(&self) -> bool {
         self.with_words().any(|it| it.is_hidden)
     }
 
-    pub(crate) fn has_white_on_white(&self) -> bool {
-        self.with_words().any(|it| it.is_white && !it.is_filled && !it.is_hidden)
+    /// Returns whether some words are hidden, tiny, or in the colour of their background.
+    pub(crate) fn has_unseen(&self) -> bool {
+        self.with_words().any(Look::is_unseen)
     }
 
     pub(crate) fn marked(&self) -> String {
-        let shown = Vec::from_iter(self.0.iter().filter(|it| !it.0.is_hidden));
+        // Text that is only unseen takes room, and so keeps the words around it apart.
+        let shown = self.0.iter().filter(|it| !it.0.is_hidden);
+        let shown =
+            Vec::from_iter(shown.map(|(it, text)| (*it, if it.is_unseen() { " " } else { text })));
         let marks = |look: Look| (look.is_struck, look.is_raised);
         let mut all = String::new();
         for runs in shown.chunk_by(|one, next| marks(one.0) == marks(next.0)) {
-            let text = String::from_iter(runs.iter().map(|it| it.1.as_str()));
+            let text = String::from_iter(runs.iter().map(|it| it.1));
             let words = text.trim();
             all += &match marks(runs[0].0) {
                 _ if words.is_empty() => text,

@@ -2,6 +2,7 @@
 
 mod blocks;
 mod drawings;
+mod invisible;
 mod layout;
 mod ligatures;
 mod words;
@@ -121,7 +122,6 @@ fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<O
 
 fn add_without_poppler(document: &mut Document, bytes: &[u8], faults: &mut Faults) -> Result<()> {
     let pdf = pdf_extract::Document::load_mem(bytes).context(NO_PDF)?;
-    ensure!(!pdf.is_encrypted(), "has a password: save it without one");
     for page in pdf.get_pages().into_keys() {
         let mut text = String::new();
         // The library panics at fonts that it does not know.
@@ -139,6 +139,8 @@ fn add_without_poppler(document: &mut Document, bytes: &[u8], faults: &mut Fault
 }
 
 pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
+    let cleaned = invisible::remove(bytes)?;
+    let (bytes, hidden) = cleaned.as_ref().map_or((bytes, &[][..]), |it| (&it.0[..], &it.1[..]));
     let mut faults = Faults::default();
     let lines = start_poppler()?.map(|it| read_lines(it, bytes, &mut faults)).transpose()?;
     let remedy = match lines {
@@ -147,6 +149,7 @@ pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
         None => Some("install poppler-utils on the node, and add the file again"),
     };
     if let Some(remedy) = remedy {
+        ensure!(hidden.is_empty(), "has invisible text, which only Poppler leaves out: {remedy}");
         faults = Faults::default();
         add_without_poppler(document, bytes, &mut faults)?;
         ensure!(
@@ -162,8 +165,9 @@ pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
         );
     }
     for (fault, pages) in [
-        ("pages without readable text", faults.unread),
-        ("pages whose text is mostly fragments", faults.fragmented),
+        ("pages without readable text", &faults.unread[..]),
+        ("pages whose text is mostly fragments", &faults.fragmented),
+        ("pages with invisible text that is left out", hidden),
     ] {
         if let Some(first) = pages.first() {
             document.warn(&format!("{fault}: {}, the first is page {first}", pages.len()));

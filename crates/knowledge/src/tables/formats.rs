@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use ssfmt::{
     DateSystem, FormatOptions, NumberFormat, Section,
-    ast::{FormatPart, FormatType, FractionDenom},
+    ast::{self, FormatPart, FormatType, FractionDenom, NamedColor},
 };
 
 use crate::{
-    documents::marks::{Look, Runs},
+    documents::marks::{Color, Look, Runs},
     passages::Document,
 };
 
@@ -21,8 +21,8 @@ pub(super) type RichText = Vec<(Option<Look>, String)>;
 #[derive(Default)]
 pub(super) struct Styles {
     pub(super) fonts: Vec<Look>,
-    /// The ids of the font and of the format, and whether the background has a colour, by style.
-    pub(super) cells: Vec<(usize, u32, bool)>,
+    /// The ids of the font and of the format, and the background, by style.
+    pub(super) cells: Vec<(usize, u32, Option<Color>)>,
     pub(super) codes: HashMap<u32, String>,
     /// Excel rounds to 15 digits first, so it shows 2.5 × 1.19 as 2.98, and LibreOffice as 2.97.
     pub(super) is_of_excel: bool,
@@ -136,12 +136,21 @@ fn show_size(format: &NumberFormat, size: f64, styles: &Styles) -> Option<String
     }
 }
 
-fn show(formats: &[NumberFormat], value: f64, styles: &Styles) -> Option<String> {
+/// Returns the colour that a format such as `[White]0.00` gives a value, in place of its font's.
+fn color_of(section: &Section) -> Option<Color> {
+    Some(match section.color? {
+        ast::Color::Named(NamedColor::White) | ast::Color::Indexed(2) => Color::WHITE,
+        ast::Color::Named(NamedColor::Black) | ast::Color::Indexed(1) => Color::BLACK,
+        _ => Color::Mixed,
+    })
+}
+
+fn show(formats: &[NumberFormat], value: f64, styles: &Styles) -> Option<(String, Option<Color>)> {
     let formats =
         Vec::from_iter(formats.iter().take(3).filter(|it| !section(it).has_text_placeholder()));
     let has_conditions = formats.iter().any(|it| section(it).condition.is_some());
     let at = match formats.len() {
-        0 => return Some(general(value)),
+        0 => return Some((general(value), None)),
         _ if has_conditions => {
             let fits =
                 |it: &&NumberFormat| section(it).condition.is_none_or(|it| it.evaluate(value));
@@ -163,7 +172,7 @@ fn show(formats: &[NumberFormat], value: f64, styles: &Styles) -> Option<String>
     };
     let has_sign =
         value < 0.0 && !is_for_negatives && text.contains(|it| ('1'..='9').contains(&it));
-    Some(if has_sign { format!("-{text}") } else { text })
+    Some((if has_sign { format!("-{text}") } else { text }, color_of(section)))
 }
 
 fn with_15_digits(value: f64) -> f64 {
@@ -182,12 +191,12 @@ impl Styles {
 
     /// Returns the font of a style, and the id of its format, which is parsed by then.
     fn resolve(&mut self, style: usize) -> (Look, u32) {
-        let (font, id, is_filled) = self.cells.get(style).copied().unwrap_or_default();
+        let (font, id, fill) = self.cells.get(style).copied().unwrap_or_default();
         let code = self.codes.get(&id).map(String::as_str).or_else(|| built_in(id));
         self.parsed
             .entry(id)
             .or_insert_with(|| parse(code.map(|it| if it.is_empty() { "General" } else { it })?));
-        (Look { is_filled, ..self.fonts.get(font).copied().unwrap_or_default() }, id)
+        (Look { fill, ..self.fonts.get(font).copied().unwrap_or_default() }, id)
     }
 
     pub(super) fn number(&mut self, style: usize, value: f64, document: &mut Document) -> Runs {
@@ -197,10 +206,10 @@ impl Styles {
         let mut runs = Runs::default();
         match shown {
             // Many formats leave a zero blank, which hides nothing.
-            Some(text) if text.trim().is_empty() && value != 0.0 => {
+            Some((text, _)) if text.trim().is_empty() && value != 0.0 => {
                 runs.push(Look { is_hidden: true, ..look }, &general(value));
             }
-            Some(text) => runs.push(look, &text),
+            Some((text, color)) => runs.push(Look { color: color.or(look.color), ..look }, &text),
             None => {
                 document.tally("numbers that lack their format, so check them", 1);
                 runs.push(look, &general(value));
@@ -214,14 +223,13 @@ impl Styles {
         let formats = self.parsed[&id].as_deref().unwrap_or_default();
         let format =
             formats.get(3).or(formats.last().filter(|it| section(it).has_text_placeholder()));
+        let look =
+            Look { color: format.and_then(|it| color_of(section(it))).or(look.color), ..look };
         let parts = format.map_or(&[FormatPart::TextPlaceholder][..], |it| &section(it).parts);
         let mut runs = Runs::default();
         let push_text = |runs: &mut Runs, is_hidden| {
             for (own, text) in text {
-                runs.push(
-                    Look { is_hidden, is_filled: look.is_filled, ..own.unwrap_or(look) },
-                    text,
-                );
+                runs.push(Look { is_hidden, fill: look.fill, ..own.unwrap_or(look) }, text);
             }
         };
         for part in parts {

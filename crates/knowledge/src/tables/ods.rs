@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     documents::{
-        marks::{Look, Runs, address_in, is_white},
+        marks::{Color, Look, Runs, SIZE_MIN, address_in},
         xml::{Archive, Element, part, walk},
     },
     passages::Document,
@@ -71,6 +71,8 @@ impl Reader {
     fn look(&self, style: Option<&str>, outer: Look) -> Look {
         let test = |attribute, is_on: fn(&str) -> bool| self.property(style, attribute).map(is_on);
         let is_raised = |it: &str| !it.starts_with(['-', '0']) && !it.starts_with("sub");
+        let is_tiny = |it: &str| points(it).is_some_and(|size| size < SIZE_MIN);
+        let color = |attribute| self.property(style, attribute).and_then(Color::parse);
         let line = ["text-line-through-style", "text-line-through-type"];
         let line = line.into_iter().find_map(|name| test(name, |it| it != "none"));
         Look {
@@ -78,10 +80,9 @@ impl Reader {
             is_raised: test("text-position", is_raised).unwrap_or(outer.is_raised),
             is_bold: test("font-weight", |it| it == "bold").unwrap_or(outer.is_bold),
             is_hidden: test("display", |it| it == "none").unwrap_or(outer.is_hidden),
-            is_white: test("color", is_white).unwrap_or(outer.is_white),
-            is_filled: outer.is_filled
-                || test("background-color", |it| it != "transparent" && !is_white(it))
-                    == Some(true),
+            is_tiny: test("font-size", is_tiny).unwrap_or(outer.is_tiny),
+            color: color("color").or(outer.color),
+            fill: color("background-color").or(outer.fill),
         }
     }
 
@@ -111,7 +112,8 @@ impl Reader {
         }
         let names = ["value", "date-value", "time-value", "boolean-value", "string-value"];
         let value = names.iter().find_map(|it| cell.get(it));
-        if let Some(value) = value.filter(|_| runs.marked().trim().is_empty()) {
+        if let Some(value) = value.filter(|_| runs.marked().trim().is_empty() && !runs.has_unseen())
+        {
             // A format can hide a value. Without a format, a program has only left the text out.
             let has_format =
                 style.and_then(|it| self.styles.get(it)?.get("data-style-name")).is_some();

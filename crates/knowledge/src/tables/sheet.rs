@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use super::{Cell, Row, add_rows};
 use crate::{
-    documents::marks::{HIDDEN_TEXTS, Runs, WHITE_TEXTS, address_after},
+    documents::marks::{HIDDEN_TEXTS, Runs, address_after},
     passages::{Document, TEXT_BYTES_MAX, one_line},
 };
 
@@ -35,7 +35,6 @@ struct Value {
     position: Position,
     text: Box<str>,
     is_bold: bool,
-    is_white: bool,
 }
 
 #[derive(Default)]
@@ -52,7 +51,7 @@ pub(super) struct Sheet {
 
 impl Sheet {
     pub(super) fn push(&mut self, position: Position, runs: &Runs) -> Result<()> {
-        self.hidden_texts += usize::from(runs.has_hidden());
+        self.hidden_texts += usize::from(runs.has_unseen());
         let text = one_line(&runs.marked());
         self.bytes += text.len();
         ensure!(
@@ -61,12 +60,7 @@ impl Sheet {
             TEXT_BYTES_MAX >> 20
         );
         if !text.is_empty() {
-            self.values.push(Value {
-                position,
-                text: text.into(),
-                is_bold: runs.is_bold(),
-                is_white: runs.has_white_on_white(),
-            });
+            self.values.push(Value { position, text: text.into(), is_bold: runs.is_bold() });
         }
         Ok(())
     }
@@ -91,7 +85,6 @@ impl Sheet {
         let mut open: BTreeMap<u32, (Position, Option<Cell>)> = BTreeMap::new();
         let mut hidden_rows = 0;
         let mut hidden_columns = BTreeSet::new();
-        let mut white_texts: usize = 0;
         let mut end_of_last = 0;
         let rows = self.values.chunk_by(|one, next| one.position.0 == next.position.0);
         let rows = rows.filter_map(|values| {
@@ -113,7 +106,6 @@ impl Sheet {
             let mut cells = Vec::from_iter(open.values().filter_map(|it| it.1.clone()));
             for value in values {
                 let column = value.position.1;
-                white_texts += usize::from(value.is_white && !self.hidden_columns.has(column));
                 if self.hidden_columns.has(column) {
                     hidden_columns.insert(column);
                 } else if open.range(..=column).next_back().is_none_or(|it| it.1.0.1 < column) {
@@ -128,7 +120,6 @@ impl Sheet {
         document.tally("hidden rows that are left out", hidden_rows);
         document.tally("hidden columns that are left out", hidden_columns.len());
         document.tally(HIDDEN_TEXTS, self.hidden_texts);
-        document.tally(WHITE_TEXTS, white_texts);
         Ok(())
     }
 }

@@ -10,7 +10,10 @@ use super::{
     workbook::{HIDDEN_SHEETS, NO_WORKBOOK},
 };
 use crate::{
-    documents::{marks::Look, xml::DAMAGED},
+    documents::{
+        marks::{Color, Look, SIZE_MIN},
+        xml::DAMAGED,
+    },
     passages::Document,
 };
 
@@ -37,8 +40,6 @@ const ROW: u16 = 0x208;
 const RK: u16 = 0x27e;
 const FORMAT: u16 = 0x41e;
 const BOF: u16 = 0x809;
-/// The indexes of white in the usual palette.
-const WHITES: [u32; 2] = [1, 9];
 /// The class id that precedes the address of a link.
 const URL_MONIKER: [u8; 16] = 0x0ba9_4b00_aa00_828c_11ce_baf9_79ea_c9e0_u128.to_le_bytes();
 
@@ -156,12 +157,13 @@ impl Workbook {
             // LibreOffice names itself as the author.
             WRITE_ACCESS => styles.is_of_excel = record.data.get(3..7) != Some(b"Calc"),
             FONT => {
-                let [_, flags, color, weight, script] = record.words()?;
+                let [twips, flags, color, weight, script] = record.words()?;
                 let look = Look {
                     is_struck: flags & 8 != 0,
                     is_raised: script == 1,
                     is_bold: weight > 400,
-                    is_white: WHITES.contains(&color),
+                    is_tiny: f64::from(twips) < 20.0 * SIZE_MIN,
+                    color: Color::of_palette(color),
                     ..Look::default()
                 };
                 // No font has the index 4.
@@ -169,13 +171,14 @@ impl Workbook {
             }
             FORMAT => drop(styles.codes.insert(record.word()?.into(), record.text(&[])?.pop()?.1)),
             XF => {
-                let is_filled: bool = match *record.data {
-                    [.., pattern, color, _] => {
-                        pattern >> 2 != 0 && !WHITES.contains(&u32::from(color & 0x7f))
+                let fill: Option<Color> = match *record.data {
+                    [.., pattern, color, _] if pattern >> 2 == 1 => {
+                        Color::of_palette((color & 0x7f).into()).or(Some(Color::Mixed))
                     }
-                    _ => false,
+                    [.., pattern, _, _] if pattern >> 2 > 1 => Some(Color::Mixed),
+                    _ => None,
                 };
-                styles.cells.push((record.word()?.into(), record.word()?.into(), is_filled));
+                styles.cells.push((record.word()?.into(), record.word()?.into(), fill));
             }
             BOUND_SHEET => {
                 let offset = u32::from_le_bytes(record.bytes()?);

@@ -1,4 +1,4 @@
-//! Reads XLSX cell by cell, with the styles, links and hidden parts that calamine does not tell.
+//! Reads XLSX cell by cell, with the styles, links and hidden parts.
 
 use std::collections::HashMap;
 
@@ -11,18 +11,20 @@ use super::{
 };
 use crate::{
     documents::{
-        marks::{Look, Runs, address_in, is_white},
+        marks::{Color, Look, Runs, SIZE_MIN, address_in},
         xml::{Archive, DAMAGED, Element, part, relations, walk},
     },
     passages::{Document, TEXT_BYTES_MAX},
 };
 
+/// Number for the first colour of a theme, which lies beyond those of the palette.
+const FIRST_OF_THEME: u16 = 100;
+
 #[derive(Default)]
 struct Workbook {
     styles: Styles,
     texts: Vec<RichText>,
-    /// Holds true for each fill that has a colour.
-    fills: Vec<bool>,
+    fills: Vec<Option<Color>>,
 }
 
 /// Parses a name such as `B7`, whose column has at most three letters.
@@ -39,20 +41,28 @@ fn area(element: &Element) -> Option<(Position, Position)> {
     position(first).zip(position(last))
 }
 
-/// Assumes the usual palette and theme.
-fn names_white(color: &Element) -> bool {
-    let is_plain: bool = color.number::<f64>("tint").is_none_or(|it| it >= 0.0);
-    color.get("rgb").is_some_and(is_white)
-        || matches!(color.get("indexed"), Some("1" | "9"))
-        || color.get("theme") == Some("0") && is_plain
+/// Assumes the usual palette, and a theme whose first two colours are white and black.
+#[allow(clippy::cast_possible_truncation, reason = "a tint lies between -1 and 1")]
+fn color_of(color: &Element) -> Option<Color> {
+    let tint = (100.0 * color.number::<f64>("tint").unwrap_or(0.0)).round() as i8;
+    match color.number::<u8>("theme") {
+        Some(0) if tint >= -5 => Some(Color::WHITE),
+        Some(1) if tint <= 5 => Some(Color::BLACK),
+        Some(theme) => Some(Color::Numbered(FIRST_OF_THEME + u16::from(theme), tint)),
+        None if let Some(digits) = color.get("rgb") => Color::parse(digits),
+        None => Color::of_palette(color.number("indexed")?),
+    }
 }
 
-fn has_color(fill: &Element) -> bool {
+fn fill_of(fill: &Element) -> Option<Color> {
     let Some(pattern) = fill.child("patternFill") else {
-        return fill.child("gradientFill").is_some();
+        return fill.child("gradientFill").map(|_| Color::Mixed);
     };
-    pattern.get("patternType").is_some_and(|it| it != "none")
-        && !pattern.child("fgColor").is_some_and(names_white)
+    match pattern.get("patternType")? {
+        "none" => None,
+        "solid" => pattern.child("fgColor").and_then(color_of).or(Some(Color::Mixed)),
+        _ => Some(Color::Mixed),
+    }
 }
 
 fn look(font: &Element) -> Look {
@@ -60,7 +70,11 @@ fn look(font: &Element) -> Look {
         is_struck: font.switch("strike") == Some(true),
         is_raised: font.setting("vertAlign") == Some("superscript"),
         is_bold: font.switch("b") == Some(true),
-        is_white: font.child("color").is_some_and(names_white),
+        is_tiny: font
+            .child("sz")
+            .and_then(|it| it.number("val"))
+            .is_some_and(|it: f64| it < SIZE_MIN),
+        color: font.child("color").and_then(color_of),
         ..Look::default()
     }
 }
@@ -98,14 +112,14 @@ impl Workbook {
                     .filter_map(|it| Some((it.number("numFmtId")?, it.get("formatCode")?.into()))),
             ),
             "fonts" => self.styles.fonts.extend(element.all("font").map(look)),
-            "fills" => self.fills.extend(element.all("fill").map(has_color)),
+            "fills" => self.fills.extend(element.all("fill").map(fill_of)),
             "cellXfs" => {
                 for style in element.all("xf") {
                     let fill: usize = style.number("fillId").unwrap_or(0);
                     self.styles.cells.push((
                         style.number("fontId").unwrap_or(0),
                         style.number("numFmtId").unwrap_or(0),
-                        self.fills.get(fill) == Some(&true),
+                        self.fills.get(fill).copied().flatten(),
                     ));
                 }
             }
@@ -215,8 +229,9 @@ pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>, main: &str
     let mut workbook = Workbook::default();
     if let Some(source) = part(archive, &name_of("/styles")) {
         walk(source, &["numFmts", "fonts", "fills", "cellXfs", "dxf"], |it| {
-            let is_struck = it.child("font").is_some_and(|it| look(it).is_struck);
-            if it.name == "dxf" && (is_struck || it.child("numFmt").is_some()) {
+            let font: Look = it.child("font").map(look).unwrap_or_default();
+            let is_blanked: bool = font.color == Some(Color::WHITE) && it.child("fill").is_none();
+            if it.name == "dxf" && (font.is_struck || is_blanked || it.child("numFmt").is_some()) {
                 document.warn(CONDITIONS);
             }
             workbook.read_style(&it);

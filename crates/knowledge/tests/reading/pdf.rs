@@ -21,12 +21,27 @@ fn pdf(contents: &[String]) -> Vec<u8> {
         "Subtype" => "Link", "Rect" => numbers([50, 95, 80, 110]),
         "A" => dictionary! { "S" => "URI", "URI" => Object::string_literal("https://pie.example") },
     });
+    let form = Stream::new(
+        dictionary! { "Subtype" => "Form", "BBox" => numbers([0, 0, 600, 800]) },
+        text(50, 500, 10, "Stamp").into(),
+    );
+    let picture = dictionary! {
+        "Subtype" => "Image", "Width" => 1, "Height" => 1, "BitsPerComponent" => 8,
+        "ColorSpace" => "DeviceGray",
+    };
+    let resources = dictionary! {
+        "Font" => dictionary! { "F" => font },
+        "ExtGState" => dictionary! { "Clear" => dictionary! { "ca" => 0 } },
+        "XObject" => dictionary! {
+            "Form" => pdf.add_object(form), "Scan" => pdf.add_object(Stream::new(picture, vec![0])),
+        },
+    };
     let kids = Vec::from_iter(contents.iter().map(|content| {
         let content = pdf.add_object(Stream::new(dictionary! {}, content.clone().into()));
         Object::from(pdf.add_object(dictionary! {
             "Type" => "Page", "Parent" => pages, "Contents" => content,
             "MediaBox" => numbers([0, 0, 600, 800]), "Annots" => vec![link.into()],
-            "Resources" => dictionary! { "Font" => dictionary! { "F" => font.clone() } },
+            "Resources" => resources.clone(),
         }))
     }));
     let count = i64::try_from(kids.len()).unwrap();
@@ -121,6 +136,46 @@ fn struck_and_raised_text_is_marked_and_a_link_keeps_its_address() {
     let reading = read("a.pdf", pdf(&[struck + &raised + &text(50, 100, 10, "Order")]));
     let expected = "[page 1] Pie ~~18~~ 12 each\nTea 4^(90)\nOrder (https://pie.example)";
     assert_eq!(reading.with("Pie"), expected);
+}
+
+#[test]
+fn invisible_text_is_left_out() {
+    let secret: String = text(50, 500, 10, "Stamp");
+    for hidden in [
+        format!("3 Tr {secret}"),
+        format!("1 g {secret}"),
+        format!("1 1 1 rg 0 0 600 600 re f {secret}"),
+        format!("0 0 600 100 re f 0 0 0 0 k {secret}"),
+        format!("/DeviceRGB cs 1 1 1 sc {secret}"),
+        format!("/Clear gs {secret}"),
+        format!("0.1 0 0 0.1 0 0 cm {secret}"),
+        text(50, 500, 0, "Stamp"),
+        text(700, 500, 10, "Stamp"),
+        "1 g /Form Do".into(),
+    ] {
+        let reading = read("a.pdf", pdf(&[format!("q {hidden} Q {}", text(50, 700, 10, "Tea"))]));
+        assert_eq!(reading.passages, [("page 1".into(), "Tea".into())], "{hidden}");
+    }
+    let inside = "BT /F 10 Tf 50 700 Td (Tea ) Tj 1 g (1) Tj 0 g (4) Tj ET".to_owned();
+    let bytes: Vec<u8> = pdf(&[inside]);
+    let reading = read("a.pdf", &bytes);
+    assert!(reading.has("4") && !reading.with("4").contains("14"), "{reading:#?}");
+    assert!(reading.warning.contains("invisible text"), "{reading:#?}");
+    let refusal: String = try_read("export PATH=/nowhere", "a.pdf", &bytes).unwrap_err();
+    assert!(refusal.contains("has invisible text"), "{refusal}");
+}
+
+#[test]
+fn white_text_on_a_colour_and_the_text_of_a_scan_are_read() {
+    let scan: &str = "q 600 0 0 800 0 0 cm /Scan Do Q";
+    for shown in [
+        "0 0 1 rg 40 490 100 20 re f 1 g /Form Do".into(),
+        format!("{scan} 1 g /Form Do"),
+        format!("3 Tr /Form Do {scan}"),
+    ] {
+        let reading = read("a.pdf", pdf(std::slice::from_ref(&shown)));
+        assert!(reading.has("Stamp") && reading.warning.is_empty(), "{shown}");
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn values_do_not_become_headings() {
         ("Ann,Nails,Monday/Bob,Hair,Friday", "[] Bob | Hair | Friday"),
         ("Advice,Free/Wash,9/Wax,14", "[] Wax | 14"),
         ("Wash,Only 9 €/Oil,5 €/Wax,14 €", "[] Wax | 14 €"),
-        ("Job,Price/Wash,9//Paint,On request/Wax,14", "[] Job: Wax | Price: 14"),
+        ("Job,Price/Wash,9//Paint,On request/Wax,14", "[] Wax | 14"),
         ("Job,Car,Van/Wash,9,12/Paint,Varies,Never/Oil,4,5", "[] Oil | 4 | 5"),
         ("Car,Van,Bus/Wash,9,12/Wax,Ask,Ask/Oil,4,5", "[] Car: Oil | Van: 4 | Bus: 5"),
     ]);
@@ -62,23 +62,25 @@ fn a_row_has_its_titles_and_its_section() {
 fn an_empty_row_ends_a_section() {
     check(&[
         ("Pie,Price/VEGAN/Fig,3//Meat pies/Beef,5", "[Meat pies] Pie: Beef | Price: 5"),
-        ("Pie,Price/VEGAN/Fig,3//Beef,5", "[] Pie: Beef | Price: 5"),
+        ("Pie,Price/VEGAN/Fig,3//Beef,5", "[] Beef | 5"),
     ]);
 }
 
 #[test]
-fn tables_side_by_side_have_a_warning() {
+fn tables_side_by_side_have_no_headings_and_no_sections() {
     for headings in ["Drink,Price,,Pie,Price", "Drink,Cup,,Pie,Slice"] {
-        let reading = read("a.csv", format!("{headings}\nTea,2,,Fig,3\nMate,,,Nut,1"));
+        let reading = read("a.csv", format!("{headings}\nHOT\nTea,2,,Fig,3\nMate,,,Nut,1"));
         assert!(reading.warning.contains("side by side"), "{reading:#?}");
+        assert_eq!(reading.with("Fig"), "[row 3] Tea | 2 | Fig | 3");
     }
     assert_eq!(read("a.csv", "Drink,Cup,Mug,Pot\nTea,2,3,5\nMate,3,4,6").warning, "");
 }
 
 #[test]
-fn headings_that_go_on_below_an_empty_row_have_a_warning() {
+fn headings_do_not_go_on_below_an_empty_row() {
     let reading = read("a.csv", "To,Day,Week\nZoo,2,9\nPub,3,8\n\nTandem,4,20");
-    assert!(reading.warning.contains("a second table"), "{reading:#?}");
+    assert!(reading.warning.contains("below an empty row"), "{reading:#?}");
+    assert_eq!(reading.with("Tandem"), "[row 5] Tandem | 4 | 20");
 }
 
 #[test]

@@ -75,16 +75,27 @@ fn hidden_text_stays_out_with_a_warning() {
 }
 
 #[test]
-fn white_text_has_a_warning_unless_its_background_has_a_colour() {
-    let white: String = run(r#"<color val="FFFFFF"/>"#, "Bath");
-    for (fill, is_unseen) in [("auto", true), ("FFFFFF", true), ("1F3864", false)] {
+fn text_in_the_colour_of_its_background_is_left_out() {
+    for (color, fill, is_unseen) in [
+        ("FFFFFF", "auto", true),
+        ("FEFEFE", "FFFFFF", true),
+        ("1F3864", "1F3864", true),
+        ("FFFFFF", "1F3864", false),
+        ("auto", "000000", false),
+    ] {
+        let text: String = run(&format!(r#"<color val="{color}"/>"#), "Bath");
         let shade: String = format!(r#"<shd fill="{fill}"/>"#);
         for body in [
-            format!("<p><pPr>{shade}</pPr>{white}</p>"),
-            format!("<tbl><tr><tc><tcPr>{shade}</tcPr><p>{white}</p></tc></tr></tbl>"),
+            format!("<p><pPr>{shade}</pPr>{text}</p>"),
+            format!("<tbl><tr><tc><tcPr>{shade}</tcPr><p>{text}</p></tc></tr></tbl>"),
         ] {
-            assert_eq!(docx(&body).warning.contains("white texts"), is_unseen, "{body}");
+            let it: Reading = docx(&(paragraph("", "Sauna") + &body));
+            assert_eq!([!it.has("Bath"), it.warning.contains("hidden")], [is_unseen; 2], "{body}");
         }
+    }
+    for look in [r#"<sz val="2"/>"#, r#"<highlight val="black"/>"#, r#"<color val="FFFFFF"/>"#] {
+        let runs: String = [run("", "4"), run(look, "secret"), run("", "50")].concat();
+        assert_eq!(docx(&format!("<p>{runs}</p>")).with("4"), "[] 4 50", "{look}");
     }
 }
 

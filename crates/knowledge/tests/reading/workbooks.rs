@@ -67,9 +67,9 @@ fn a_far_cell_needs_no_memory() {
 }
 
 #[test]
-fn a_workbook_with_faulty_markup_gives_its_bare_values_with_a_warning() {
-    let reading = read("a.xlsx", xlsx("", "", r#"<row><c t="str"><v>Tea</v></c></x:row>"#));
-    assert!(reading.has("Tea") && reading.warning.contains("lack their formats"), "{reading:#?}");
+fn a_workbook_whose_hidden_rows_are_unknown_is_refused() {
+    let faulty = xlsx("", "", r#"<row hidden="1"><c t="str"><v>Tea</v></c></x:row>"#);
+    assert!(try_read("", "a.xlsx", &faulty).unwrap_err().contains("save it again"));
 }
 
 #[test]
@@ -108,36 +108,46 @@ fn a_formula_without_a_value_has_a_warning() {
 }
 
 #[test]
-fn white_text_has_a_warning_unless_its_cell_has_a_colour() {
-    for (fill, is_unseen) in [("ffffff", true), ("1f3864", false)] {
+fn text_in_the_colour_of_its_cell_is_left_out() {
+    for (theme, color, fill, size, is_unseen) in [
+        (0, "ffffff", "ffffff", 10, true),
+        (1, "000000", "000000", 10, true),
+        (1, "000000", "ffffff", 1, true),
+        (0, "ffffff", "1f3864", 10, false),
+    ] {
         let styles: String = format!(
-            r#"<fonts><font><color theme="0"/></font></fonts><fills><fill>
-            <patternFill patternType="solid"><fgColor rgb="FF{fill}"/></patternFill></fill></fills>
-            <cellXfs><xf fontId="0" fillId="0"/></cellXfs>"#
+            r#"<fonts><font/><font><color theme="{theme}"/><sz val="{size}"/></font></fonts>
+            <fills><fill/><fill><patternFill patternType="solid"><fgColor rgb="FF{fill}"/>
+            </patternFill></fill></fills><cellXfs><xf/><xf fontId="1" fillId="1"/></cellXfs>"#
         );
         let style: String = format!(
-            r##"<style name="a"><cell background-color="#{fill}"/><text color="#ffffff"/></style>"##
+            r##"<style name="a"><cell background-color="#{fill}"/>
+            <text color="#{color}" font-size="{size}pt"/></style>"##
         );
-        for it in [
-            read("a.xlsx", xlsx("", &styles, r#"<row><c t="str"><v>Tea</v></c></row>"#)),
-            ods(
-                &style,
-                r#"<table-row><table-cell style-name="a"><p>Tea</p></table-cell></table-row>"#,
-            ),
-        ] {
-            assert_eq!(it.warning.contains("white texts"), is_unseen, "{it:#?}");
+        let row: &str = r#"<row><c t="str"><v>Tea</v></c><c s="1"><v>17</v></c></row>"#;
+        let cells: &str = r#"<table-row><table-cell><p>Tea</p></table-cell>
+            <table-cell style-name="a" value="17"><p>17</p></table-cell></table-row>"#;
+        for it in [read("a.xlsx", xlsx("", &styles, row)), ods(&style, cells)] {
+            assert_eq!([!it.has("17"), it.warning.contains("hidden")], [is_unseen; 2], "{it:#?}");
         }
     }
 }
 
 #[test]
-fn white_text_in_an_xls_has_a_warning() {
-    assert!(readings().iter().all(|it| !it.warning.contains("white texts")));
+fn a_number_that_its_format_makes_white_is_left_out() {
+    let styles: &str = r#"<numFmts><numFmt numFmtId="200" formatCode="[White]0;[Red]-0"/></numFmts>
+        <cellXfs><xf numFmtId="200"/></cellXfs>"#;
+    let it = read("a.xlsx", xlsx("", styles, "<row><c><v>17</v></c><c><v>-23</v></c></row>"));
+    assert!(!it.has("17") && it.has("-23"), "{it:#?}");
+}
+
+#[test]
+fn white_text_in_an_xls_is_left_out() {
     let mut bytes: Vec<u8> = FILES[1].1.to_vec();
     // The first font has the automatic colour, and then the weight 400.
     let at: usize = bytes.windows(4).position(|it| it == [0xff, 0x7f, 0x90, 0x01]).unwrap();
     bytes[at..at + 2].copy_from_slice(&[9, 0]);
-    assert!(read("a.xls", bytes).warning.contains("white texts"));
+    assert!(read("a.xls", FILES[1].1).has("stray") && !read("a.xls", bytes).has("stray"));
 }
 
 #[test]

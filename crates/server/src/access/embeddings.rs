@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_definition::history::{Coverage, Embedded, Embedder, Meaning, Request as Order};
+use fleet_definition::history::{Coverage, Embedded, Embedder, Meaning, Reply, Request as Order};
 use fleet_ingress::{BookUsage, models::Entry};
 use fleet_proto::{error::status, v1};
 use fleet_types::AgentId;
@@ -132,6 +132,17 @@ impl Agents {
         Some(Embeddings { entry: self.entry.get().and_then(Weak::upgrade)?, bot, stated })
     }
 
+    /// Gives an order to an agent of this node, and tells `status` of its outdated files.
+    pub(super) async fn ask_here(&self, id: &AgentId, order: &Order) -> Result<Reply, Status> {
+        let reply: Reply = self.host.ask_history(id, order).await?;
+        if order.is_about_knowledge()
+            && let Some(entry) = self.entry.get().and_then(Weak::upgrade)
+        {
+            entry.search_warnings.note_outdated(id, reply.outdated_files);
+        }
+        Ok(reply)
+    }
+
     pub(super) async fn search_here(
         &self,
         id: &AgentId,
@@ -149,7 +160,7 @@ impl Agents {
                 Err(error) => failure = Some(error.message().to_owned()),
             }
         }
-        let reply = self.host.ask_history(id, &Order::SearchKnowledge { query, meaning }).await?;
+        let reply = self.ask_here(id, &Order::SearchKnowledge { query, meaning }).await?;
         let mut warning = String::new();
         if let Some(embeddings) = embeddings {
             warning = failure.unwrap_or_else(|| embeddings.describe(&reply.coverage));
@@ -166,7 +177,7 @@ impl Agents {
 
     /// Returns why the search of a bot would go by words now; empty if it would not.
     pub(super) async fn check_search(&self, id: &AgentId) -> Result<String, Status> {
-        let coverage: Coverage = self.host.ask_history(id, &Order::ListKnowledge).await?.coverage;
+        let coverage: Coverage = self.ask_here(id, &Order::ListKnowledge).await?.coverage;
         let Some(embeddings) = self.embeddings_of(id) else { return Ok(String::new()) };
         if coverage.passages == 0 || embeddings.lacking(&coverage) > 0 {
             return Ok(embeddings.describe(&coverage));

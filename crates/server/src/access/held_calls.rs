@@ -48,7 +48,7 @@ impl Agents {
     /// Gives an order to an agent of this node. A block or an erasure also ends the guest's calls.
     pub(super) async fn carry_out(&self, id: &AgentId, order: &Order) -> Result<Reply, Status> {
         let (Order::Block { guest } | Order::Erase { guest, .. }) = order else {
-            return self.host.ask_history(id, order).await;
+            return self.ask_here(id, order).await;
         };
         let bot: Option<Bot> = self.host.bot_of(id);
         let Some(bot) = bot else { return self.host.ask_history(id, order).await };

@@ -14,7 +14,7 @@ pub(super) const MARKS_MAX: usize = 5_000;
 
 pub(super) type Matrix = [f32; 6];
 
-fn numbers(objects: &[Object]) -> Vec<f32> {
+pub(super) fn numbers(objects: &[Object]) -> Vec<f32> {
     objects.iter().filter_map(|it| it.as_float().ok()).collect()
 }
 
@@ -24,8 +24,20 @@ pub(super) fn point([a, b, c, d, e, f]: Matrix, x: f32, y: f32) -> Area {
     Area { left, right: left, top, bottom: top }
 }
 
+/// Returns the transformation that applies `inner` first, and then `outer`.
+pub(super) fn product(outer: Matrix, inner: Matrix) -> Matrix {
+    let [a, b, c, d, e, f] = inner;
+    let linear = [outer[0], outer[1], outer[2], outer[3], 0.0, 0.0];
+    let [x, y, origin] = [point(linear, a, b), point(linear, c, d), point(outer, e, f)];
+    [x.left, x.top, y.left, y.top, origin.left, origin.top]
+}
+
 /// Returns an entry of a page, or of the nearest group of pages that has it.
-fn inherited<'a>(pdf: &'a Document, page: &'a Dictionary, key: &[u8]) -> Option<&'a Object> {
+pub(super) fn inherited<'a>(
+    pdf: &'a Document,
+    page: &'a Dictionary,
+    key: &[u8],
+) -> Option<&'a Object> {
     let parent = |it: &&'a Dictionary| it.get_deref(b"Parent", pdf).ok()?.as_dict().ok();
     std::iter::successors(Some(page), parent).take(20).find_map(|it| it.get_deref(key, pdf).ok())
 }
@@ -51,12 +63,7 @@ fn thin_lines(content: &Content, mut matrix: Matrix) -> Vec<Area> {
         match (operation.operator.as_str(), &numbers(&operation.operands)[..]) {
             ("q", _) => saved.push(matrix),
             ("Q", _) => matrix = saved.pop().unwrap_or(matrix),
-            ("cm", &[a, b, c, d, e, f]) => {
-                let linear = [matrix[0], matrix[1], matrix[2], matrix[3], 0.0, 0.0];
-                let [x, y, origin] =
-                    [point(linear, a, b), point(linear, c, d), point(matrix, e, f)];
-                matrix = [x.left, x.top, y.left, y.top, origin.left, origin.top];
-            }
+            ("cm", &[a, b, c, d, e, f]) => matrix = product(matrix, [a, b, c, d, e, f]),
             ("m", &[x, y]) => path.push(point(matrix, x, y)),
             ("l" | "c" | "v" | "y", &[.., x, y]) if let Some(last) = path.last_mut() => {
                 *last = last.with(point(matrix, x, y));
