@@ -267,6 +267,10 @@ fn an_assistant_gets_the_tools_of_its_context() {
     let explained = call(admin, "explain", json!({"agent": "shop/web"}));
     assert!(explained.contains("PLACED") && !explained.contains("ultramarine"), "{explained}");
     assert_has(&call(admin, "logs", json!({"agent": "shop/nobody"})), "[AGENT_NOT_FOUND]");
+    let careless = ["agent", "create", "shop/careless", "--runtime=exec", "-eAPI_KEY=swordfish"];
+    cluster.ok(&[&careless[..], &["--", "sh", "-c", "echo got $API_KEY; sleep 1d"]].concat());
+    let log = || Some(call(admin, "logs", json!({"agent": "shop/careless"})));
+    assert_eq!(until(30, "the line", || log().filter(|it| it.contains("got"))), "got ***\n");
     let viewer = &grant(&cluster, "guest", &["--role", "viewer"]);
     assert_has(&call(viewer, "usage", json!({})), "budgets: ");
     assert_has(&call(viewer, "ask", job), "you have no tool ask");

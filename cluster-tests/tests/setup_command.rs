@@ -1,6 +1,13 @@
 //! The setup of an agent runs before its program, and a slow server gets its time.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    path::Path,
+    process::Stdio,
+    thread,
+    time::Duration,
+};
 
 use cluster_tests::{CALM, Cluster, Said, host_of, until};
 use fleet_client::{Client, Context};
@@ -203,12 +210,65 @@ fn assert_failures_hide_secrets(cluster: &Cluster) {
         (!text.contains(shown) || text.contains(hidden)).then_some((command, text))
     })
     .collect();
+    assert_logs_hide_secrets(cluster, &caller);
     let waited: String = cluster.beside(failed_wait(&caller, "fleets/s/agents/setup"));
     let is_plain: bool = waited.contains("setup failed") && !waited.contains("denied");
     assert!(wrong.is_empty() && is_plain, "{wrong:#?}\n{waited}");
     let said: Said = cluster.cli(&["agent", "restart", "s/setup"]);
     assert!(said.err.contains("\n  denied ***") && !said.err.contains("fish"), "{said:?}");
     assert!(said.err.contains("\n  got ***") && !said.err.contains("key0"), "{said:?}");
+}
+
+/// Reads logs that have a secret's password, with roles that may not read secrets.
+fn assert_logs_hide_secrets(cluster: &Cluster, caller: &Path) {
+    let owner = grant(cluster, "maria", &["--role", "owner", "--fleet", "s"]);
+    let operator = grant(cluster, "ops", &["--role", "operator"]);
+    let said = |context: &Path, line: &str| -> String {
+        let line: String = format!("--context {} {line}", context.display());
+        let said: Said = cluster.cli(&line.split(' ').collect::<Vec<&str>>());
+        said.out + &said.err
+    };
+    let assert_masked = |context: &Path, line: &str, shown: &str| {
+        let text: String = said(context, line);
+        assert!(text.contains(shown) && !text.contains("fish"), "{line}: {text}");
+    };
+    let submitted: String = said(caller, "task submit s/chat --attempts=1 hi");
+    let task: &str = submitted.split_whitespace().next().unwrap();
+    for context in [caller, &owner] {
+        assert_masked(context, &format!("task logs -f {task}"), "denied ***");
+    }
+    assert!(cluster.ok(&["task", "logs", task]).contains("denied swordfish"));
+    for context in [&owner, &operator] {
+        assert_masked(context, "agent logs s/setup", "denied ***");
+    }
+
+    // The program writes the password in two halves, and its secret is replaced afterwards.
+    let script = "P=${T%@*}; printf 'got %.4s' ${P##*:}; sleep 0.6; echo ${P##*:????}; sleep 1d";
+    let create = ["agent", "create", "s/halves", "--secret=own", "--secret-env=T=own"];
+    let set = |password: &str| {
+        let url: String = format!("postgres://shop:{password}@db.example/x");
+        assert_said(&cluster.cli_with(&["secret", "set", "s/own", "--no-wait"], &url), 0, "");
+    };
+    set("swordfish");
+    cluster.ok(&[&create[..], &["--runtime=exec", "--", "sh", "-c", script]].concat());
+    let mut follower = cluster.command_at_switch(cluster_tests::binary());
+    follower
+        .arg("--context")
+        .arg(&owner)
+        .args(["agent", "logs", "-f", "s/halves"])
+        .stdout(Stdio::piped());
+    let mut follower = follower.spawn().unwrap();
+    let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "got ***");
+    set("catfish99");
+    assert_eq!(lines.next().unwrap().unwrap(), "got ***");
+    let _ = (follower.kill(), follower.wait());
+    assert_masked(&owner, "agent logs s/halves", "got ***\ngot ***");
+    cluster.ok(&["agent", "stop", "s/halves"]);
+    let refusal = || said(&owner, "agent logs s/halves").contains("LOG_HIDDEN").then_some(());
+    until(30, "the node to forget the secrets", refusal);
+    cluster.ok(&["agent", "start", "s/halves"]);
+    assert_masked(&owner, "agent logs s/halves", "earlier lines are hidden");
 }
 
 /// Returns the error of `WaitForAgents` for the grant in a context file.

@@ -10,7 +10,7 @@ use cluster_tests::{Cluster, binary, host_of, oracle, release, until};
 use serde_json::Value;
 
 use self::settings::Settings;
-use crate::entries::open_entry;
+use crate::{entries::open_entry, grants::grant};
 
 mod settings;
 
@@ -277,6 +277,26 @@ impl Upgrade {
         assert_eq!(processes(&self.cluster, &self.agents), before, "after the moves of {guest}");
     }
 
+    /// The last release masks no log, so a new leader must not pass such a log on.
+    fn assert_old_nodes_show_operators_no_log(&self) {
+        let operator: PathBuf = grant(&self.cluster, "ops", &["--role", "operator"]);
+        for agent in &self.agents {
+            let is_old: bool = self.old_nodes.contains(&host_of(&self.cluster.agent(agent)));
+            let said = self.cluster.cli(&[
+                "--context",
+                operator.to_str().unwrap(),
+                "agent",
+                "logs",
+                agent,
+            ]);
+            assert_eq!(
+                (said.code != 0, said.err.contains("LOG_HIDDEN")),
+                (is_old, is_old),
+                "{said:?}"
+            );
+        }
+    }
+
     /// Loses an old leader beside two new voters, and then a new leader beside two old voters, so
     /// that each release fences a leader of the other release.
     fn lose_leaders_of_both_releases(&mut self) {
@@ -294,6 +314,7 @@ impl Upgrade {
         self.go_back(if new_leader == first { second } else { first });
         let_lead(&mut self.cluster, new_leader);
         self.assert_nodes_work_together("f/visitor");
+        self.assert_old_nodes_show_operators_no_log();
         self.settings.assert_pending(&self.cluster);
         lose_voter(&self.cluster, new_leader, &self.agents);
     }

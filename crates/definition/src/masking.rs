@@ -6,6 +6,7 @@
 //! ([`quote`]), or cut it between words ([`shortened`]).
 
 mod finder;
+mod lines;
 mod parts;
 mod pieces;
 
@@ -14,24 +15,27 @@ use std::{
     fs,
 };
 
-use fleet_proto::{convert::host::secrets_file, host::Assignment};
+use fleet_proto::{
+    convert::{files::digest, host::secrets_file},
+    host::Assignment,
+};
 use fleet_runner::{is_word_gap, whole_words};
 use fleet_supervision::SETUP_FAILED;
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 
-pub use self::pieces::Pieces;
 use self::{
     finder::Finder,
     parts::{Parts, bare, is_in_word, words},
     pieces::is_gap,
 };
+pub use self::{lines::Lines, pieces::Pieces};
 use crate::{channels::one_line, launch_plan::overlay, models::entry_key};
 
 /// Text that replaces a secret.
 const MASK: &str = "***";
 /// Text that replaces all words of an agent whose secrets the node does not have.
-const WITHHELD: &str = "(hidden, because the node lacks the secrets to mask)";
+pub const WITHHELD: &str = "(hidden, because the node lacks the secrets to mask)";
 /// Length from which a text is masked also inside a longer word, in bytes.
 const SECRET_BYTES_MIN: usize = 6;
 /// Length of the shortest field that is masked as a word of its own, in bytes.
@@ -68,6 +72,54 @@ fn stored_values(assignment: &Assignment) -> Option<BTreeMap<String, String>> {
         return Some(BTreeMap::new());
     }
     serde_json::from_slice(&fs::read(secrets_file(assignment.uid)).ok()?).ok()
+}
+
+/// Returns the values of the variables and keys of `config` whose names suggest a secret.
+fn secret_settings(assignment: &Assignment) -> BTreeSet<String> {
+    let config: Value = overlay(assignment);
+    let environment = assignment.spec.iter().flat_map(|spec| &spec.environment);
+    let mut settings: Vec<&String> =
+        environment.filter(|(name, _)| is_secret_name(name)).map(|it| it.1).collect();
+    collect("", &config, &mut settings);
+    settings.into_iter().cloned().collect()
+}
+
+/// The texts that an agent's output must not show.
+#[derive(Default)]
+pub struct Secrets {
+    values: BTreeSet<String>,
+    /// Settings are not taken apart, because their names also fit paths and addresses.
+    settings: BTreeSet<String>,
+}
+
+impl Secrets {
+    /// Returns the present secrets of an agent; none if the node lacks their values.
+    pub fn of(assignment: &Assignment) -> Option<Self> {
+        let key: String = entry_key(assignment);
+        // The key begins with the names of the fleet and the agent, which are no secrets.
+        let own = [assignment.token.as_str(), key.rsplit('.').next().unwrap_or_default()];
+        let values =
+            stored_values(assignment)?.into_values().chain(own.map(String::from)).collect();
+        let mut settings: BTreeSet<String> = secret_settings(assignment);
+        settings.insert(key);
+        Some(Self { values, settings })
+    }
+
+    /// Returns a text that changes with the secrets of an agent. It may lie on a disk, because
+    /// only the numbers of stored values enter it.
+    pub fn digest(assignment: &Assignment) -> String {
+        let versions = assignment.secrets.as_ref().map(|it| &it.versions);
+        let stated: String = serde_json::json!([versions, secret_settings(assignment)]).to_string();
+        digest([assignment.token.as_bytes(), stated.as_bytes()])
+    }
+
+    /// Adds other secrets, and returns whether any of them is new.
+    pub fn add(&mut self, other: Self) -> bool {
+        let before: usize = self.values.len() + self.settings.len();
+        self.values.extend(other.values);
+        self.settings.extend(other.settings);
+        self.values.len() + self.settings.len() > before
+    }
 }
 
 /// Returns the Base64 digits that depend only on `secret`, if a digit begins at `first_bit`.
@@ -181,23 +233,23 @@ impl Masks {
         Self::new(assignment, Runs::Blocks, usize::MAX)
     }
 
+    /// Returns the masks for a log, which may repeat the message of a caller or a guest, too.
+    pub fn for_logs(secrets: &Secrets) -> Self {
+        Self::of(secrets, Runs::Blocks, usize::MAX)
+    }
+
     fn new(assignment: &Assignment, runs: Runs, text_bytes_max: usize) -> Self {
-        let stored: Option<BTreeMap<String, String>> = stored_values(assignment);
-        let key: String = entry_key(assignment);
-        // The key begins with the names of the fleet and the agent, which are no secrets.
-        let own = [assignment.token.as_str(), key.rsplit('.').next().unwrap_or_default()];
-        let secrets = stored.iter().flat_map(BTreeMap::values).map(String::as_str).chain(own);
-        let parts: Vec<Parts> = secrets.map(Parts::of).collect();
+        let secrets: Option<Secrets> = Secrets::of(assignment);
+        let is_blind: bool = secrets.is_none();
+        Self { is_blind, ..Self::of(&secrets.unwrap_or_default(), runs, text_bytes_max) }
+    }
+
+    fn of(secrets: &Secrets, runs: Runs, text_bytes_max: usize) -> Self {
+        let parts: Vec<Parts> = secrets.values.iter().map(|it| Parts::of(it)).collect();
         let fields = || parts.iter().flat_map(|it| &it.fields).map(String::as_str);
 
-        // Settings are not taken apart, because their names also fit paths and addresses.
-        let config: Value = overlay(assignment);
-        let environment = assignment.spec.iter().flat_map(|spec| &spec.environment);
-        let mut settings: Vec<&String> = vec![&key];
-        settings.extend(environment.filter(|(name, _)| is_secret_name(name)).map(|it| it.1));
-        collect("", &config, &mut settings);
         let mut wholes: BTreeSet<&str> =
-            settings.into_iter().flat_map(|it| lines_and_keys(it)).collect();
+            secrets.settings.iter().flat_map(|it| lines_and_keys(it)).collect();
         wholes.retain(|it| it.len() >= SECRET_BYTES_MIN);
 
         wholes.extend(parts.iter().flat_map(|it| &it.values).flat_map(|it| lines_and_keys(it)));
@@ -214,7 +266,7 @@ impl Masks {
             run_bytes: runs.length(),
             needle_bytes_max: needles.iter().map(String::len).fold(BLOCK_BYTES, usize::max),
             gapped_bytes_max: gapped.map(String::len).fold(BLOCK_BYTES, usize::max),
-            is_blind: stored.is_none(),
+            is_blind: false,
         }
     }
 
@@ -333,7 +385,11 @@ pub fn without_setup_output(message: &str) -> &str {
 
 /// Returns `text` without the agent's secrets, and without words that look like keys.
 pub fn masked(text: &str, assignment: &Assignment) -> String {
-    let text: String = without_secrets(text, assignment);
+    without_keys(&without_secrets(text, assignment))
+}
+
+/// Returns `text` without words that look like keys.
+pub fn without_keys(text: &str) -> String {
     let is_gap = |c: char| -> bool { !c.is_ascii_alphanumeric() && !"_-".contains(c) };
     let without_key = |piece: &str| -> String {
         let word: &str = piece.trim_end_matches(is_gap);

@@ -104,7 +104,8 @@ pub(crate) async fn explain(client: &Client, arguments: &Arguments) -> Outcome {
 pub(crate) async fn logs(client: &Client, arguments: &Arguments) -> Outcome {
     let name = agent_name(arguments)?;
     let lines = arguments.number("lines").min(LINES_MAX);
-    let request = TailAgentLogsRequest { name, lines, ..Default::default() };
+    // An assistant sends all it reads to its provider, whatever its role is.
+    let request = TailAgentLogsRequest { name, lines, restricted: true, ..Default::default() };
     let mut log = call!(client.call, AgentServiceClient::tail_agent_logs, request).await?;
     let silent = |_| Refusal("the agent's node has stopped sending the log; try again".into());
     let mut bytes = Vec::new();

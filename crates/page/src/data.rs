@@ -2,16 +2,16 @@
 
 use fleet_client::{
     Client, call,
-    lookup::{display_agent, get_agent, read_last_lines, rest_name},
+    lookup::{display_agent, get_agent, read_log, rest_name},
     silence::KnownNodes,
     watch,
 };
 use fleet_proto::{
     json::to_json,
     v1::{
-        AgentSummary, ListEventsRequest, ListUsageRequest, PlanNodeLossRequest, WatchResponse,
-        event_service_client::EventServiceClient, node_service_client::NodeServiceClient,
-        usage_service_client::UsageServiceClient,
+        AgentSummary, ListEventsRequest, ListUsageRequest, PlanNodeLossRequest,
+        TailAgentLogsRequest, WatchResponse, event_service_client::EventServiceClient,
+        node_service_client::NodeServiceClient, usage_service_client::UsageServiceClient,
     },
 };
 use fleet_text::{escape::visible, words::short};
@@ -126,6 +126,12 @@ pub(crate) async fn node(client: &Client, name: &str) -> Result<Value, Status> {
 }
 
 /// Returns the last lines of an agent's log, with visible control characters.
-pub(crate) async fn log(client: &Client, name: &str) -> Result<Value, Status> {
-    Ok(visible(&read_last_lines(client, name, LOG_LINES).await?).into())
+pub(crate) async fn log(client: &Client, name: &str, restricted: bool) -> Result<Value, Status> {
+    let request = TailAgentLogsRequest {
+        name: name.into(),
+        lines: LOG_LINES,
+        restricted,
+        ..Default::default()
+    };
+    Ok(visible(&read_log(client, request).await?).into())
 }

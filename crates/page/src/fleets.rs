@@ -290,9 +290,14 @@ pub(crate) fn follow_actions(client: Client, parent: String) -> Parts {
 }
 
 /// Follows the log of an agent until the agent leaves its node.
-pub(crate) fn follow_log(client: Client, name: String) -> Parts {
-    let request: TailAgentLogsRequest =
-        TailAgentLogsRequest { name, lines: LOG_LINES, follow: true, ..Default::default() };
+pub(crate) fn follow_log(client: Client, name: String, restricted: bool) -> Parts {
+    let request: TailAgentLogsRequest = TailAgentLogsRequest {
+        name,
+        lines: LOG_LINES,
+        follow: true,
+        restricted,
+        ..Default::default()
+    };
     let mut filter: LogFilter = LogFilter::default();
     async move { call!(client, AgentServiceClient::tail_agent_logs, request).await }
         .try_flatten_stream()

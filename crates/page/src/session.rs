@@ -36,7 +36,8 @@ impl Session {
         self.visitor.fleets().map_or(self.is_local, |fleets| fleets.is_empty())
     }
 
-    fn reads_results(&self) -> bool {
+    /// Returns true if the visitor holds the credential, and has not only got a link for looking.
+    fn is_holder(&self) -> bool {
         self.acts || self.is_local
     }
 
@@ -55,7 +56,7 @@ impl Session {
             "fleets": self.visitor.fleets(),
             "seesCluster": self.sees_nodes() && self.visitor.may_call("Watch"),
             "readsLogs": self.reads_logs && self.visitor.may_call("TailAgentLogs"),
-            "readsResults": self.reads_results(),
+            "readsResults": self.is_holder(),
             "methods": if self.acts { caller.methods } else { Vec::new() },
         }))
     }
@@ -71,20 +72,24 @@ impl Session {
         Ok(Content::Whole(match kind {
             "visitor" => self.describe().await?,
             "fleets" => fleets::list(&self.visitor).await?,
-            "fleet" => fleets::fleet(&self.visitor, name, self.reads_results()).await?,
+            "fleet" => fleets::fleet(&self.visitor, name, self.is_holder()).await?,
             "member" => fleets::member(&self.visitor, name).await?,
             "activity" => fleets::activity(client, name).await?,
-            "task" if !self.reads_results() => return deny("Results need the link of a grant."),
+            "task" if !self.is_holder() => return deny("Results need the link of a grant."),
             "task" => fleets::task(client, name).await?,
             "log" | "tail" | "actions" if !self.reads_logs => {
                 return deny("Logs need a link that was made with --logs.");
             }
-            "log" => data::log(client, name).await?,
+            "log" => data::log(client, name, !self.is_holder()).await?,
             "actions" => {
                 return Ok(Content::Streamed(fleets::follow_actions(client.clone(), name.into())));
             }
             "tail" => {
-                return Ok(Content::Streamed(fleets::follow_log(client.clone(), name.into())));
+                return Ok(Content::Streamed(fleets::follow_log(
+                    client.clone(),
+                    name.into(),
+                    !self.is_holder(),
+                )));
             }
             _ if !self.sees_nodes() || !self.visitor.may_call("Watch") => {
                 return deny("Nodes need a grant that views the whole cluster.");

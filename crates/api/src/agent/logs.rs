@@ -3,6 +3,7 @@
 use std::{pin::Pin, time::Duration};
 
 use fleet_client::connect_node;
+use fleet_control::auth::caller::Caller;
 use fleet_core::{NodeAddress, State};
 use fleet_proto::{
     convert::host::agent_key,
@@ -24,6 +25,15 @@ pub(super) type Logs = Pin<Box<dyn Stream<Item = Result<TailAgentLogsResponse, S
 /// Time for which the log of an agent is still followed after the agent has left the node. It is
 /// twice the interval at which the host checks the log.
 const LOG_GRACE: Duration = Duration::from_millis(500);
+
+/// Returns the refusal of a log that its node has not masked.
+pub(crate) fn unmasked(node: &str, why: &str) -> Status {
+    let why: String = format!(
+        "the log may show secrets, because node {node} {why}, or let a deployer read the log with \
+         the command line"
+    );
+    status(Code::FailedPrecondition, "LOG_HIDDEN", why, &[("node", node)])
+}
 
 /// Returns once an agent is no longer placed on `node`.
 async fn has_left(raft: fleet_raft::Node, id: AgentId, node: NodeId) {
@@ -49,10 +59,14 @@ impl Api {
 
     /// Returns the last lines of an agent's log, and all further lines if the request asks for
     /// them.
-    pub(super) async fn tail(&self, request: TailAgentLogsRequest) -> Result<Logs, Status> {
+    pub(super) async fn tail(
+        &self,
+        caller: &Caller,
+        request: TailAgentLogsRequest,
+    ) -> Result<Logs, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         if request.mask_secrets && request.follow {
-            let why: &str = "a followed log may split a secret: leave out mask_secrets or follow";
+            let why: &str = "a quote has an end: leave out follow, or use `restricted`";
             return Err(invalid_field("FILTER_INVALID", "mask_secrets", "true", why));
         }
         let host = self
@@ -69,11 +83,18 @@ impl Api {
             let about = [("subject", subject.as_str())];
             return Err(status(Code::FailedPrecondition, "AGENT_NOT_PLACED", message, &about));
         };
+        let is_restricted: bool = request.restricted || !caller.sees_values();
         let TailAgentLogsRequest { lines, follow, since_time, mask_secrets, .. } = request;
         let since_s = since_time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0));
         let since_ms = since_s.saturating_mul(1_000);
-        let asked =
-            TailLogsRequest { agent: Some(agent_key(&id)), lines, follow, since_ms, mask_secrets };
+        let asked = TailLogsRequest {
+            agent: Some(agent_key(&id)),
+            lines,
+            follow,
+            since_ms,
+            mask_secrets,
+            is_restricted,
+        };
         let log =
             self.open_log(node, &address, asked).await.map_err(|error| match error.code() {
                 Code::Unavailable => {
@@ -86,7 +107,13 @@ impl Api {
                 _ => error,
             })?;
         let log = log.into_inner();
-        let log = log.map(|part| part.map(|part| TailAgentLogsResponse { data: part.data }));
+        let log = log.map(move |part| {
+            let TailLogsResponse { data, is_masked } = part?;
+            if is_restricted && !is_masked {
+                return Err(unmasked(name.as_str(), "runs an earlier release: upgrade it"));
+            }
+            Ok(TailAgentLogsResponse { data })
+        });
         // After the agent has left the node, its log does not grow, but its last lines are still to
         // be sent.
         let has_left = has_left(self.raft.clone(), id, node);

@@ -23,7 +23,7 @@ mod environment;
 mod explain;
 mod heirs;
 mod list;
-mod logs;
+pub(crate) mod logs;
 mod moves;
 mod open_ports;
 mod parse;
@@ -280,6 +280,6 @@ impl AgentService for Api {
         &self,
         request: Request<TailAgentLogsRequest>,
     ) -> Result<Response<Logs>, Status> {
-        Ok(Response::new(self.tail(request.into_inner()).await?))
+        Ok(Response::new(self.tail(&Caller::of(&request)?, request.into_inner()).await?))
     }
 }

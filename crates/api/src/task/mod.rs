@@ -290,12 +290,19 @@ impl TaskService for Api {
             return Ok(Response::new(v1::GetTaskLogResponse::default()));
         };
         let mut client = AttemptServiceClient::new(connect_node(&self.identity, node, &address)?);
-        let asked = ReadTaskLogRequest { task: name.1.0, offset: request.get_ref().offset };
+        let is_restricted: bool = !caller.sees_values();
+        let asked =
+            ReadTaskLogRequest { task: name.1.0, offset: request.get_ref().offset, is_restricted };
         let part = client.read_task_log(asked).await.map_err(|error| {
             let why = fleet_client::cause(&error);
             let why = format!("node {node_name}, which has the log, does not answer ({why})");
             status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node_name.as_str())])
         })?;
+        if is_restricted && !part.get_ref().is_masked {
+            let why: &str = "has no masked form of it, as under release 0.7.0: run the task again on \
+                             an upgraded node";
+            return Err(crate::agent::logs::unmasked(node_name.as_str(), why));
+        }
         Ok(Response::new(v1::GetTaskLogResponse {
             data: part.into_inner().data,
             node_display_name: node_name.to_string(),

@@ -20,7 +20,7 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{CopyBarrier, delivery::Delivery};
+use super::{CopyBarrier, attempt_log::AttemptLog, delivery::Delivery};
 use crate::{
     homes::{arrival::follows, demands::Outcome},
     host::Host,
@@ -83,7 +83,8 @@ impl Attempts {
             slot.stop.cancel();
         }
         slots.insert(id.clone(), slot.clone());
-        let log = self.logs.of(&id.fleet, TaskId(request.task), request.number);
+        let task = TaskId(request.task);
+        let log = AttemptLog::new(self.host.clone(), id.clone(), &self.logs, task, request.number);
         let folder: TaskFolder = self.files.folder(&id, &request);
         let delivery = Delivery::new(self.host.clone(), id, request, log, folder);
         let stop = slot.stop.clone();
@@ -157,8 +158,12 @@ impl AttemptService for Attempts {
         &self,
         request: Request<ReadTaskLogRequest>,
     ) -> Result<Response<ReadTaskLogResponse>, Status> {
-        let ReadTaskLogRequest { task, offset } = request.into_inner();
-        let data = self.logs.read(TaskId(task), offset).await.map_err(unavailable)?;
-        Ok(Response::new(ReadTaskLogResponse { data }))
+        let ReadTaskLogRequest { task, offset, is_restricted } = request.into_inner();
+        if is_restricted && self.logs.lacks_masked(TaskId(task)) {
+            return Ok(Response::new(ReadTaskLogResponse::default()));
+        }
+        let data =
+            self.logs.read(TaskId(task), offset, is_restricted).await.map_err(unavailable)?;
+        Ok(Response::new(ReadTaskLogResponse { data, is_masked: is_restricted }))
     }
 }

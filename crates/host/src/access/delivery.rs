@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Target,
+    attempt_log::AttemptLog,
     halting::{self, CONFIRM_MAX, Process},
     long_text,
 };
@@ -38,7 +39,7 @@ use crate::{
         turns::{Turn, TurnKind, Turns},
     },
     host::Host,
-    node::{rest::Visit, task_files::TaskFolder, task_logs::TaskLog},
+    node::{rest::Visit, task_files::TaskFolder},
 };
 
 /// Pause before the host asks an agent again, or looks at its process again.
@@ -62,7 +63,7 @@ pub(super) struct Delivery {
     host: Host,
     id: AgentId,
     request: RunAttemptRequest,
-    log: TaskLog,
+    log: AttemptLog,
     folder: TaskFolder,
     /// Open from the first sending of the prompt.
     turn: OnceLock<Turn>,
@@ -99,7 +100,7 @@ impl Delivery {
         host: Host,
         id: AgentId,
         request: RunAttemptRequest,
-        log: TaskLog,
+        log: AttemptLog,
         folder: TaskFolder,
     ) -> Self {
         Self {
@@ -134,8 +135,8 @@ impl Delivery {
             (end, text) = (End::Failed, REPLY_CUT.into());
         }
         match end {
-            End::Replied => self.log.finish(&text, text.len() > TASK_TEXT_BYTES_MAX).await,
-            End::Failed => self.log.finish(&text, true).await,
+            End::Replied => self.log.finish(&text, true, text.len() > TASK_TEXT_BYTES_MAX).await,
+            End::Failed => self.log.finish(&text, false, true).await,
             _ => {}
         }
         let mut answer: RunAttemptResponse = self.folder.finish(end, text).await;

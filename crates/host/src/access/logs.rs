@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use fleet_definition::masking::masked;
+use fleet_definition::masking::{self, without_keys};
+use fleet_process::{LogFile, read_from};
 use fleet_proto::{
     convert::host::parse_agent,
     host::{TailLogsRequest, TailLogsResponse, log_service_server::LogService},
@@ -10,16 +11,22 @@ use fleet_proto::{
 use fleet_types::AgentId;
 use futures::{StreamExt, stream};
 use tokio::runtime::Handle;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
-use super::Answers;
-use crate::{host::Host, node::log_times::bytes_since};
+use super::{Answers, masked_log::MaskedLog, refused};
+use crate::{
+    host::Host,
+    node::{log_masks::Maskable, log_times::bytes_since},
+};
 
 /// Most lines with which the output of a log can start.
 const LINES_MAX: u32 = 10_000;
 /// Pause between polls of a followed log. The agent itself writes the log and does not notify the
 /// host.
 const FOLLOW: Duration = Duration::from_millis(250);
+
+/// The way to a log that its node cannot mask.
+const UNMASKED: &str = "let a deployer read the log with the command line";
 
 /// Runs `act`, which waits for a disk, on a thread that may block.
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -30,32 +37,81 @@ pub(crate) async fn blocking<T: Send + 'static>(
     done.map_err(|_| Status::unavailable("the node is stopping"))
 }
 
-/// Returns the last lines of a log without those before `since_ms`, and the position after them.
-fn tail_since(
-    log: &fleet_process::LogFile,
-    lines: usize,
-    since_ms: u64,
-) -> std::io::Result<(Vec<u8>, u64)> {
-    let (mut data, position) = log.tail(lines)?;
-    if since_ms > 0 {
-        let recent = usize::try_from(bytes_since(log.path(), since_ms / 1_000));
-        let start = data.len().saturating_sub(recent.unwrap_or(usize::MAX));
-        // Begin with a whole line.
-        let line = data[..start].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        data.drain(..if start == data.len() { start } else { line });
-    }
-    Ok((data, position))
+/// Removes the lines before `since_ms` from the last lines of a log.
+fn keep_since(log: &LogFile, data: &mut Vec<u8>, since_ms: u64) {
+    let recent = usize::try_from(bytes_since(log.path(), since_ms / 1_000));
+    let start = data.len().saturating_sub(recent.unwrap_or(usize::MAX));
+    // Begin with a whole line.
+    let line = data[..start].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    data.drain(..if start == data.len() { start } else { line });
 }
 
-/// Masks secrets and key-like words in lines of a log. Returns nothing if the secrets are gone.
-fn masked_lines(host: &Host, id: &AgentId, lines: &[u8]) -> Vec<u8> {
-    let Some(assignment) = host.assigned(id) else { return Vec::new() };
-    let text: String = masked(&String::from_utf8_lossy(lines), &assignment);
-    // This check comes last, because a stop may remove the secrets at any moment.
-    if assignment.secrets.is_some() && !host.has_secrets(assignment.uid) {
-        return Vec::new();
+fn failed(error: std::io::Error) -> Status {
+    Status::unavailable(format!("reading the log: {error}"))
+}
+
+fn maskable(host: &Host, id: &AgentId) -> Result<Maskable, Status> {
+    host.maskable_log(id).map_err(|why| {
+        let why = format!("has a log that its node cannot mask, because {why}, or {UNMASKED}");
+        refused(Code::FailedPrecondition, "LOG_HIDDEN", id, &why)
+    })
+}
+
+/// One call's place in the log of an agent. All methods block.
+struct Reader {
+    host: Host,
+    id: AgentId,
+    position: u64,
+    /// None for a reader who gets the log as the agent wrote it.
+    masked: Option<MaskedLog>,
+}
+
+impl Reader {
+    /// Returns a reader at the end of the log, and the last lines.
+    fn open(host: Host, id: AgentId, asked: &TailLogsRequest) -> Result<(Self, Vec<u8>), Status> {
+        let is_masked: bool = asked.is_restricted || asked.mask_secrets;
+        let masked = is_masked.then(|| maskable(&host, &id).map(MaskedLog::new)).transpose()?;
+        let lines = if asked.lines == 0 { 100 } else { asked.lines.min(LINES_MAX) };
+        let lost_line: bool = masked.as_ref().is_some_and(MaskedLog::was_cut);
+        let log: LogFile = host.log(&id);
+        let lines: usize = usize::try_from(lines).unwrap_or(0) + usize::from(lost_line);
+        let (mut data, position) = log.tail(lines).map_err(failed)?;
+        let whole: usize = data.len();
+        if asked.since_ms > 0 {
+            keep_since(&log, &mut data, asked.since_ms);
+        }
+        let mut reader = Self { host, id, position, masked };
+        if let Some(masked) = reader.masked.as_mut().filter(|_| data.len() < whole) {
+            masked.begin_at(position.wrapping_sub(data.len() as u64));
+        }
+        data = reader.shown(data)?;
+        if asked.mask_secrets {
+            let text = String::from_utf8_lossy(&data);
+            // The finer masks for quotes would let a restricted reader guess letter by letter.
+            data = match reader.host.assigned(&reader.id).filter(|_| !asked.is_restricted) {
+                Some(assignment) => masking::masked(&text, &assignment).into_bytes(),
+                None => without_keys(&text).into_bytes(),
+            };
+        }
+        Ok((reader, data))
     }
-    text.into_bytes()
+
+    /// Returns the text that was written since the last read.
+    fn read(&mut self) -> Result<Vec<u8>, Status> {
+        let (data, next) =
+            read_from(self.host.log(&self.id).path(), self.position).map_err(failed)?;
+        self.position = next;
+        if data.is_empty() { Ok(data) } else { self.shown(data) }
+    }
+
+    fn shown(&mut self, data: Vec<u8>) -> Result<Vec<u8>, Status> {
+        let Some(masked) = &mut self.masked else { return Ok(data) };
+        Ok(masked.pass(&data, self.position, maskable(&self.host, &self.id)?).into_bytes())
+    }
+
+    fn part(&self, data: Vec<u8>) -> TailLogsResponse {
+        TailLogsResponse { data, is_masked: self.masked.is_some() }
+    }
 }
 
 /// The logs of the agents on a node.
@@ -69,39 +125,28 @@ pub struct Logs {
 impl Logs {
     /// Returns the last lines of a log, and all further text if the request asks for it.
     async fn tail(&self, request: TailLogsRequest) -> Result<Answers<TailLogsResponse>, Status> {
-        let agent = request.agent.unwrap_or_default();
+        let agent = request.agent.clone().unwrap_or_default();
         let id = parse_agent(&agent.fleet, &agent.agent)
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
-        let lines = if request.lines == 0 { 100 } else { request.lines.min(LINES_MAX) };
-        let log = self.host.log(&id);
-        let path = log.path().to_owned();
-        let failed = |e: std::io::Error| Status::unavailable(format!("reading the log: {e}"));
-        let lines = usize::try_from(lines).unwrap_or(0);
-        let read =
-            blocking(&self.runtime, move || tail_since(&log, lines, request.since_ms)).await?;
-        let (mut data, position) = read.map_err(failed)?;
-        if request.mask_secrets {
-            let host: Host = self.host.clone();
-            data = blocking(&self.runtime, move || masked_lines(&host, &id, &data)).await?;
-        }
-        let first = stream::iter([Ok(TailLogsResponse { data })]);
-        if !request.follow || request.mask_secrets {
+        let follows: bool = request.follow && !request.mask_secrets;
+        let host: Host = self.host.clone();
+        let (reader, data) =
+            blocking(&self.runtime, move || Reader::open(host, id, &request)).await??;
+        let first = stream::iter([Ok(reader.part(data))]);
+        if !follows {
             return Ok(Box::pin(first));
         }
         let runtime = self.runtime.clone();
-        let rest = stream::unfold((path, position), move |(path, mut position)| {
+        let rest = stream::try_unfold(reader, move |mut reader| {
             let runtime = runtime.clone();
             async move {
                 loop {
                     tokio::time::sleep(FOLLOW).await;
-                    let from = path.clone();
-                    let look = move || fleet_process::read_from(&from, position);
-                    match blocking(&runtime, look).await.and_then(|read| read.map_err(failed)) {
-                        Ok((data, next)) if !data.is_empty() => {
-                            return Some((Ok(TailLogsResponse { data }), (path, next)));
-                        }
-                        Ok((_, next)) => position = next,
-                        Err(status) => return Some((Err(status), (path, position))),
+                    let data: Vec<u8>;
+                    let read = move || reader.read().map(|data| (reader, data));
+                    (reader, data) = blocking(&runtime, read).await??;
+                    if !data.is_empty() {
+                        return Ok(Some((reader.part(data), reader)));
                     }
                 }
             }

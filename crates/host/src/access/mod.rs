@@ -3,8 +3,10 @@
 //! Read this file first, which finds the agent. `connect.rs` carries bytes to a port, `public.rs`
 //! says which port answers a request from outside the cluster, `command.rs` runs a command beside
 //! the agent, `conversation.rs` logs in and calls tools, `settings.rs` resets the agent's
-//! own keys, `logs.rs` reads logs, and `key.rs` finds the agent that calls the node's entry.
+//! own keys, and `key.rs` finds the agent that calls the node's entry. `logs.rs` reads logs, and
+//! `masked_log.rs` masks them.
 //! `attempts.rs` serves the leader's orders for tasks, which `delivery.rs` gives to the agents.
+//! `attempt_log.rs` writes the output of tasks.
 //! `halting.rs` ends an agent that ignores a cancel. `message.rs` sends messages, and
 //! `attachments.rs` stores their files. `long_text.rs` shortens texts that a runtime would refuse.
 //! `acknowledgement.rs` lets answers wait for a copy, and `held_response.rs` does so for webhooks.
@@ -18,6 +20,7 @@
 
 mod acknowledgement;
 mod attachments;
+mod attempt_log;
 pub(crate) mod attempts;
 mod bots;
 mod command;
@@ -33,6 +36,7 @@ mod history_readers;
 mod key;
 pub(crate) mod logs;
 mod long_text;
+mod masked_log;
 pub(crate) mod message;
 mod open_calls;
 mod owners;

@@ -35,8 +35,8 @@ use crate::{
     lease::guard::Guard,
     node::{
         crash_history::CrashHistories, file_events::FileEvents, file_sets::FileSets,
-        home_usage::DiskGrowth, log_watch::PollSchedule, memory::Memory, rest::Rests,
-        secret_files::SecretFiles, separation::Separation, start_queue::StartQueue,
+        home_usage::DiskGrowth, log_masks::LogMasks, log_watch::PollSchedule, memory::Memory,
+        rest::Rests, secret_files::SecretFiles, separation::Separation, start_queue::StartQueue,
     },
 };
 
@@ -103,6 +103,8 @@ pub(crate) struct NodeState {
     pub(crate) homes: Arc<NodeHomes>,
     /// Files with the agents' secrets.
     pub(crate) secrets: SecretFiles,
+    /// Secrets that the logs of agents may hold.
+    pub(crate) log_masks: LogMasks,
     /// Files that owners state for the HOMEs of agents.
     pub(crate) file_sets: FileSets,
     /// The voters, according to the leader's last message.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::{
     agent::{Task, YOUNG_MAX, update::ANSWER_POLL},
     node::{
-        FULL_PASS_PAUSE,
+        FULL_PASS_PAUSE, log_masks,
         log_watch::{line_with, line_with_all, words_in},
     },
 };
@@ -75,7 +75,7 @@ impl Task {
             // output of an ended process is always kept.
             let floods = self.child.is_some()
                 && self.log_cut_at.is_some_and(|cut| cut.elapsed() < OVERFLOW_PAUSE);
-            match self.admitted_log().cap(!floods) {
+            match log_masks::cap(&self.admitted_log(), !floods) {
                 Ok(Some(length)) => {
                     self.log_watch.cut(length);
                     self.note_log_time();

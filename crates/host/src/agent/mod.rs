@@ -326,6 +326,9 @@ impl Task {
     /// Takes over the running process, or waits until no old process is left. Returns false if the
     /// host dropped the channel.
     async fn begin(&mut self, orders: &mut mpsc::Receiver<Order>) -> bool {
+        if self.assignment.run || self.child.is_some() {
+            self.node.log_masks.note_found(&self.log, &self.assignment, self.outdated);
+        }
         if self.child.is_some() {
             self.adopt();
         } else {
@@ -524,6 +527,9 @@ impl Task {
             self.version = None;
             self.edits = Edits::default();
         }
+        if self.assignment.run {
+            self.node.log_masks.note(&self.log, &self.assignment, false);
+        }
         self.begin_trial(&old);
         self.follow_route_ports(&old);
         moved || old.restarts != self.assignment.restarts
@@ -619,6 +625,7 @@ impl Task {
                     let why = self.life.message();
                     tracing::warn!(agent = %self.id, why, "running the agent's repair command");
                 }
+                self.node.log_masks.note(&self.log, &self.assignment, true);
                 let start = Start {
                     id: self.id.clone(),
                     assignment: self.assignment.clone(),

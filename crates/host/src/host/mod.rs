@@ -69,6 +69,7 @@ use crate::{
         file_sets::FileSets,
         foreign_files::{ForeignFiles, Places},
         home_usage::DiskGrowth,
+        log_masks::LogMasks,
         log_watch::PollSchedule,
         memory::{Memory, MemorySettings},
         port_watcher::PortWatcher,
@@ -336,6 +337,7 @@ impl Host {
             upkeep: options.data_dir.join("upkeep"),
             homes: Arc::new(homes),
             secrets: SecretFiles::open(Path::new(SECRETS)),
+            log_masks: LogMasks::default(),
             file_sets: FileSets { directory: options.data_dir.join("host/files") },
         });
         let (agents, tasks) = (BTreeMap::new(), Default::default());

@@ -1,19 +1,34 @@
-//! Removes the secrets of agents that have left the node or have stopped.
+//! Lends the secrets of agents to the masks of logs, and removes them when an agent leaves or stops.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use fleet_proto::host::Assignment;
 use fleet_types::{AgentClass, AgentId};
 
-use crate::host::{Host, State, class_of};
+use crate::{
+    host::{Host, State, class_of},
+    node::log_masks::Maskable,
+};
 
 /// Pause between two searches for secrets that no agent needs.
 const PAUSE: Duration = Duration::from_secs(5);
 
 impl Host {
-    /// Returns whether this node has the secrets of the agent with this uid.
-    pub(crate) fn has_secrets(&self, uid: u32) -> bool {
-        self.shared.secrets.missing(uid).is_none()
+    /// Returns the part of an agent's log that this node can mask, or why there is none.
+    /// This blocks.
+    pub(crate) fn maskable_log(&self, id: &AgentId) -> Result<Maskable, &'static str> {
+        let state = self.state.lock().expect("no holder panics");
+        let assignment = state.assignments.agents.get(id).cloned();
+        let assignment = assignment.ok_or("the agent is stopped: start it")?;
+        if assignment.run {
+            // The lock keeps a new assignment from replacing the values meanwhile.
+            self.shared.log_masks.remember(&assignment);
+        }
+        drop(state);
+        self.shared.log_masks.maskable(&self.log(id), assignment.uid).ok_or(match assignment.run {
+            true => "the agent has had secrets that the node lacks: restart it",
+            false => "the agent is stopped: start it",
+        })
     }
 
     /// Removes secrets that no agent of this node needs any more. Never returns.
@@ -25,7 +40,10 @@ impl Host {
                 // Hold the lock until the end, so that a new assignment cannot bring secrets that
                 // this would remove.
                 let state = host.state.lock().expect("no holder panics");
-                host.shared.secrets.keep_only(&host.uids_with_secrets(&state));
+                let needing: Vec<&Assignment> = host.needing_secrets(&state);
+                let with_file = needing.iter().filter(|it| it.secrets.is_some());
+                host.shared.secrets.keep_only(&with_file.map(|it| it.uid).collect());
+                host.shared.log_masks.keep_only(&needing.iter().map(|it| it.uid).collect());
             });
             if let Err(error) = removing.await {
                 tracing::warn!(%error, "cannot remove old secrets");
@@ -33,18 +51,18 @@ impl Host {
         }
     }
 
-    /// Returns the uids of the agents that need their secrets.
-    fn uids_with_secrets(&self, state: &State) -> BTreeSet<u32> {
+    /// Returns the assignments of the agents that need their secrets.
+    fn needing_secrets<'a>(&self, state: &'a State) -> Vec<&'a Assignment> {
         let needs = |id: &AgentId, assignment: &Assignment| {
             // Without a lease of the node, the leader sends strict agents and their secrets again.
             let may_start =
                 assignment.run && (state.epoch.0 > 0 || class_of(assignment) > AgentClass::Strict);
             let runs = state.agents.contains_key(id)
                 && !self.shared.observed.is_gone(id, assignment.revision);
-            assignment.secrets.is_some() && (may_start || runs)
+            may_start || runs
         };
         let all = state.assignments.agents.iter().chain(&state.assignments.leaving);
         let all = all.filter(|(id, assignment)| needs(id, assignment));
-        all.map(|(_, assignment)| assignment.uid).collect()
+        all.map(|(_, assignment)| assignment.as_ref()).collect()
     }
 }

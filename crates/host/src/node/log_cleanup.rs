@@ -12,6 +12,8 @@ use std::{
 use fleet_process::{LogFile, disk_room};
 use fleet_types::AgentId;
 
+use super::log_masks;
+
 /// Age of the last line after which the log of an agent that left is removed.
 const LOG_KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
 
@@ -46,7 +48,7 @@ pub fn cut_logs(directory: &Path, bytes_max: u64) {
     }
     let logs = entries(directory).flat_map(|fleet| entries(&fleet));
     for log in logs.filter(|log| log.extension().is_some_and(|kind| kind == "log")) {
-        if let Err(error) = LogFile::new(log.clone(), bytes_max).cap(true) {
+        if let Err(error) = log_masks::cap(&LogFile::new(log.clone(), bytes_max), true) {
             tracing::warn!(log = %log.display(), %error, "shortened a log, but its old lines are lost");
         }
     }
@@ -60,7 +62,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Returns the agent that a log file belongs to; none for other files.
 fn agent(fleet: &Path, log: &Path) -> Option<AgentId> {
     let name = log.file_name()?.to_str()?;
-    let ends: [&str; 5] = [".log", ".log.1", ".log.times", ".actions", ".actions.1"];
+    let ends: [&str; 6] = [".log", ".log.1", ".log.times", ".log.masks", ".actions", ".actions.1"];
     let agent = ends.into_iter().find_map(|end| name.strip_suffix(end))?;
     format!("{}/{agent}", fleet.file_name()?.to_str()?).parse().ok()
 }

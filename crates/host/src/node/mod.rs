@@ -16,7 +16,7 @@
 //! - `file_sets.rs` keeps the files that owners state, and `home_files.rs` writes them into HOMEs.
 //! - `task_files.rs` keeps the inputs, folders and results of tasks.
 //! - `leader.rs` calls the leader through any voter.
-//! - `log_times.rs` notes when logs grew.
+//! - `log_times.rs` notes when logs grew, and `log_masks.rs` which secrets they may hold.
 //! - `rest.rs` drives the table of rest, and `memory.rs` knows how much memory is left.
 //! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
 
@@ -30,6 +30,7 @@ pub(crate) mod home_files;
 pub(crate) mod home_usage;
 pub(crate) mod leader;
 pub(crate) mod log_cleanup;
+pub(crate) mod log_masks;
 pub(crate) mod log_times;
 pub(crate) mod log_watch;
 pub mod memory;

@@ -1,7 +1,9 @@
-//! Keeps the output of attempts on this node's disk, in one file for each task.
+//! Keeps the output of attempts on this node's disk, in two files for each task.
 //!
+//! `TASK` has the output as the agent wrote it, and `TASK-masked` has it without secrets. The node
+//! masks while it writes, because the log outlasts both the agent and the values of its secrets.
 //! The output is only for people, so a failure to write it fails no task.
-//! A symbolic link `TASK.FLEET` beside each file lets a purge find the output of a fleet.
+//! A symbolic link `FILE.FLEET` beside each file lets a purge find the output of a fleet.
 
 use std::{
     fs::{self, DirBuilder},
@@ -25,7 +27,7 @@ const DIRECTORY: &str = "task-logs";
 /// Most bytes that one attempt writes before its reply, and most bytes of the reply.
 const ATTEMPT_BYTES_MAX: usize = 4 << 20;
 /// Size of all logs from which on the oldest are deleted, in bytes.
-const ALL_BYTES_MAX: u64 = 256 << 20;
+const ALL_BYTES_MAX: u64 = 512 << 20;
 /// Most bytes that one read returns.
 const READ_BYTES_MAX: u64 = 512 << 10;
 /// Bytes by which an output that is only the reply may differ from the reply.
@@ -38,7 +40,7 @@ pub(crate) struct TaskLogs {
     directory: PathBuf,
 }
 
-/// The log of one attempt.
+/// The output of one attempt in one of the two files.
 pub(crate) struct TaskLog {
     path: PathBuf,
     fleet: FleetName,
@@ -101,20 +103,40 @@ impl TaskLogs {
         Arc::new(Self { directory })
     }
 
+    fn path(&self, task: TaskId, is_masked: bool) -> PathBuf {
+        self.directory.join(if is_masked { format!("{task}-masked") } else { task.to_string() })
+    }
+
     /// Returns the log for the attempt with this number.
-    pub(crate) fn of(&self, fleet: &FleetName, task: TaskId, number: u32) -> TaskLog {
+    pub(crate) fn of(
+        &self,
+        fleet: &FleetName,
+        task: TaskId,
+        number: u32,
+        is_masked: bool,
+    ) -> TaskLog {
         TaskLog {
-            path: self.directory.join(task.to_string()),
+            path: self.path(task, is_masked),
             fleet: fleet.clone(),
             number,
             written: Mutex::default(),
         }
     }
 
+    /// Returns whether a task has output only as the agent wrote it, as under release 0.7.0.
+    pub(crate) fn lacks_masked(&self, task: TaskId) -> bool {
+        self.path(task, false).exists() && !self.path(task, true).exists()
+    }
+
     /// Returns the bytes of a task's log from `offset` on; none for a task without a log.
-    pub(crate) async fn read(&self, task: TaskId, offset: u64) -> io::Result<Vec<u8>> {
+    pub(crate) async fn read(
+        &self,
+        task: TaskId,
+        offset: u64,
+        is_masked: bool,
+    ) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
-        let mut file = match File::open(self.directory.join(task.to_string())).await {
+        let mut file = match File::open(self.path(task, is_masked)).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(data),
             opened => opened?,
         };
@@ -150,6 +172,11 @@ impl TaskLog {
         };
         file.write_all(text.as_bytes()).await?;
         file.flush().await
+    }
+
+    /// Returns whether the attempt has written all that it may.
+    pub(crate) async fn is_full(&self) -> bool {
+        self.written.lock().await.1 > ATTEMPT_BYTES_MAX
     }
 
     /// Adds a part of the output.

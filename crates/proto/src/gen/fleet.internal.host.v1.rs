@@ -1042,9 +1042,12 @@ pub struct TailLogsRequest {
     /// Earliest time of the existing lines to send, in milliseconds since 1970. 0 for any time.
     #[prost(uint64, tag = "80")]
     pub since_ms: u64,
-    /// If true, the host masks the agent's secrets, and does not follow the log.
+    /// If true, the host masks secrets and key-like words for a quote, and does not follow the log.
     #[prost(bool, tag = "4")]
     pub mask_secrets: bool,
+    /// True if the reader may not see the agent's secrets.
+    #[prost(bool, tag = "5")]
+    pub is_restricted: bool,
 }
 impl ::prost::Name for TailLogsRequest {
     const NAME: &'static str = "TailLogsRequest";
@@ -1062,6 +1065,9 @@ pub struct TailLogsResponse {
     /// Log text.
     #[prost(bytes = "vec", tag = "1")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// True if the text is without the agent's secrets. Release 0.7.0 ignores `is_restricted`.
+    #[prost(bool, tag = "2")]
+    pub is_masked: bool,
 }
 impl ::prost::Name for TailLogsResponse {
     const NAME: &'static str = "TailLogsResponse";
@@ -7053,6 +7059,9 @@ pub struct ReadTaskLogRequest {
     /// Number of bytes to skip.
     #[prost(uint64, tag = "2")]
     pub offset: u64,
+    /// True if the reader may not see the agent's secrets.
+    #[prost(bool, tag = "3")]
+    pub is_restricted: bool,
 }
 impl ::prost::Name for ReadTaskLogRequest {
     const NAME: &'static str = "ReadTaskLogRequest";
@@ -7070,6 +7079,9 @@ pub struct ReadTaskLogResponse {
     /// The next bytes; empty at the end.
     #[prost(bytes = "vec", tag = "1")]
     pub data: ::prost::alloc::vec::Vec<u8>,
+    /// True if the bytes are without the agent's secrets. Release 0.7.0 masks no log.
+    #[prost(bool, tag = "2")]
+    pub is_masked: bool,
 }
 impl ::prost::Name for ReadTaskLogResponse {
     const NAME: &'static str = "ReadTaskLogResponse";

@@ -6914,12 +6914,18 @@ pub struct TailAgentLogsRequest {
     /// older. The notes on old parts of a long log are coarser.
     #[prost(message, optional, tag = "80")]
     pub since_time: ::core::option::Option<::prost_types::Timestamp>,
-    /// If true, the agent's node replaces the agent's secrets with "\*\*\*", so that a message can quote
-    /// the lines. The node sends no lines while it lacks the secrets, as it does for a stopped agent.
+    /// If true, the agent's node replaces the agent's secrets with "\*\*\*", and also words that look like
+    /// keys, so that a message can quote the lines.
     ///
     /// Cannot be combined with `follow`. Default: false.
     #[prost(bool, tag = "4")]
     pub mask_secrets: bool,
+    /// If true, a deployer or an admin gets the log as all other roles do: in whole lines, and with "\*\*\*"
+    /// for the agent's secrets. For programs that show the log to others. Default: false.
+    ///
+    /// A call for a masked log fails with LOG_HIDDEN while the node lacks the secrets, as after a stop.
+    #[prost(bool, tag = "5")]
+    pub restricted: bool,
 }
 impl ::prost::Name for TailAgentLogsRequest {
     const NAME: &'static str = "TailAgentLogsRequest";
@@ -14934,6 +14940,8 @@ impl ::prost::Name for GetTaskLogRequest {
 #[prost(prost_path = "crate::map_values")]
 pub struct GetTaskLogResponse {
     /// The next bytes, at most 512 KiB. Empty at the end of the log.
+    ///
+    /// Callers and owners get "\*\*\*" for the agent's secrets, so their offsets differ from a deployer's.
     #[prost(bytes = "vec", tag = "1")]
     pub data: ::prost::alloc::vec::Vec<u8>,
     /// Name of the node that has answered. Each node has its own log, so begin at offset 0 again when
@@ -21150,7 +21158,8 @@ pub struct SetScheduleResponse {
     /// True if the schedule is new, or differs from the existing schedule.
     #[prost(bool, tag = "3")]
     pub changed: bool,
-    /// Ways in which the cron line differs from crontab, or from its apparent meaning.
+    /// Ways in which the cron line differs from crontab, or from its apparent meaning. Only a schedule
+    /// of an earlier release can keep such a line. A new one fails with CRON_INVALID.
     #[prost(string, repeated, tag = "75")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Most attempts of each task that may fail.
@@ -32031,7 +32040,8 @@ pub struct KnowledgeFile {
     /// The parts of the file that the bot cannot read, in words; empty if there are none.
     #[prost(string, tag = "5")]
     pub warning: ::prost::alloc::string::String,
-    /// True if an earlier release has read the file, and may have misread it. Add the file again.
+    /// True if an earlier release has read the file, and may have misread it. No search finds the file
+    /// until it is added again.
     #[prost(bool, tag = "6")]
     pub outdated: bool,
     /// English name of the file's language, like "German"; empty if it is in doubt.

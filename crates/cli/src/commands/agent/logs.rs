@@ -158,7 +158,7 @@ async fn read(
     let Logs { follow, lines, since: since_time, raw, .. } = *args;
     let (_, name) = parse_agent(agent)?;
     let lines = lines.unwrap_or(if since_time.is_some() { 10_000 } else { 100 });
-    let request = TailAgentLogsRequest { name, lines, follow, since_time, mask_secrets: false };
+    let request = TailAgentLogsRequest { name, lines, follow, since_time, ..Default::default() };
     let mut filter = LogFilter::default();
     let mut has_left: bool = false;
     loop {
