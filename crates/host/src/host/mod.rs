@@ -297,9 +297,8 @@ impl Host {
         }
         let crash_histories = open_crash_histories(&options);
         let (low, low_disk) = watch::channel(false);
-        let homes = open_homes(&options).await;
-        let foreign_files = watch_foreign_files(&options);
-        let installed = versions::find(&options.runtimes);
+        let (homes, foreign_files) = (open_homes(&options).await, watch_foreign_files(&options));
+        let installed = watch::channel(versions::find(&options.runtimes)).0;
         let mut context = NodeContext {
             cluster: options.cluster,
             node: options.node,
@@ -357,7 +356,7 @@ impl Host {
             port_watcher: Arc::new(PortWatcher::start()),
             role: watch::channel(Role::Unspecified).0,
             certificates_ended: watch::Sender::new(options.certificates_ended),
-            installed: watch::channel(installed).0,
+            installed,
         };
         host.begin().await
     }
