@@ -68,6 +68,14 @@ fn a_drained_node_keeps_a_copy_only_while_no_other_node_can() {
             timeout(2 * REPLACEMENT_MAX, bed.node(2).acknowledge("f/a")).await,
             Ok(Some(true))
         );
+        for _ in 0..10 {
+            sleep(REPLACEMENT_MAX / 3).await;
+            let answer = timeout(REPLACEMENT_MAX / 5, bed.node(2).acknowledge("f/a"));
+            assert_eq!(answer.await, Ok(Some(true)));
+        }
+        bed.stall_copies("f/a", None);
+        within(30, "the return of the copy", async || (keeper(bed).await == other).then_some(()))
+            .await;
     });
 }
 

@@ -140,6 +140,7 @@ impl Copies {
             let refuses =
                 |node: NodeId| inner.rooms.refuses_states(node) && inner.is_ordered(node, id);
             let fails = inner.rooms.too_large.contains_key(*id)
+                || inner.succession.chosen.get(*id) == Some(&from)
                 || inner.of_name(id).any(|it| !it.report.problem.is_empty() || refuses(it.node));
             let has_keeper = |source: NodeId| keepers.iter().any(|keeper| *keeper != source);
             !fails && source(state, agent).is_some_and(has_keeper)

@@ -104,7 +104,8 @@ impl<'a> Choice<'a, '_> {
         let Inner { succession, setbacks, .. } = self.known;
         let is_present: bool = succession.chosen.get(&agent.id) == Some(&node);
         is_present && setbacks.stuck.contains(&agent.id)
-            || succession.is_previous(&agent.id, node) && self.known.held(agent).is_some()
+            || succession.is_previous(&agent.id, node)
+                && setbacks.ways.is_late(&agent.id, node, self.now)
     }
 
     fn objection(&self, node: NodeId, agent: &Agent, source: NodeId) -> Option<Objection> {
@@ -178,8 +179,9 @@ impl<'a> Choice<'a, '_> {
         let rank = |node: &NodeId| {
             let copies = self.orders.get(node).map_or(0, BTreeMap::len);
             let objection = self.objection(*node, agent, source);
-            // A node that can update the copy comes before the wish to empty a drained node.
-            let obstacle = objection.filter(|it| *it >= Objection::Unasked);
+            // A drained node is about to stop, so only a present fault makes another node worse.
+            let obstacle =
+                objection.filter(|it| matches!(it, Objection::Unasked | Objection::Unreachable));
             let flaws =
                 (obstacle, self.has_failed(*node, agent), self.is_drained(*node), objection);
             (flaws, present != Some(*node), keepers::rank(self.state, *node, copies))
