@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use cluster_tests::{CALM, Cluster, binary, host_of, until};
+use cluster_tests::{CALM, Cluster, binary, host_of, trace::Trace, until};
 
 /// Script that adds a line to a file in HOME at each start.
 const DIARY: &str = "echo started >> diary; exec sleep infinity";
@@ -359,7 +359,8 @@ fn earlier_states(cluster: &Cluster, host: u32) -> Vec<String> {
 
 #[test]
 fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost() {
-    let cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, CALM);
+    let mut cluster = Cluster::hosts(3).timers("home_copy_pause_ms = 300").form(3, CALM);
+    let daemons: Vec<u32> = (1..=3).map(|host| cluster.daemon_pid(host)).collect();
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &[]);
@@ -376,6 +377,25 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
     let node = format!("n{keeper}");
     let would_lose = || cluster.ok(&["node", "remove", &node, "--dry-run"]);
     until(30, "a warning of the lost states", || (would_lose() == "f/a\n").then_some(()));
+
+    // The copies on both keepers go on while the transfer of a state hangs.
+    let store = |host: u32| cluster.folder(host, "fleets").join(".homes/f/a");
+    let left = saved.iter().find(|name| name.starts_with("left-")).unwrap();
+    let file = format!("--trace-path={}/points/{left}/memory", store(keeper).display());
+    let hang = ["--trace=lseek", &file, "--inject=lseek:delay_enter=600s"];
+    let hanging = Trace::start(daemons[keeper as usize - 1], &hang);
+    cluster.ok(&["node", "drain", &node, "--no-wait"]);
+    for word in ["one", "two", "three"] {
+        remember(&cluster, "f/a", word);
+        until(30, "the word on the new keeper", || {
+            let copied = fs::read_to_string(store(other).join("copy/memory")).ok()?;
+            (copied.trim() == word).then_some(())
+        });
+        until(30, "a transfer", || {
+            ["arriving/new", "new"].into_iter().find(|it| store(other).join(it).exists())
+        });
+    }
+    drop(hanging);
 
     cluster.ok(&["node", "drain", &node]);
     assert_eq!(would_lose(), "");

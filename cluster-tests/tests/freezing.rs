@@ -291,3 +291,24 @@ fn the_limit_ends_a_freeze_for_all_holders_and_wakes_no_sleeper() {
     frozen.group.wake(&thawer).unwrap();
     frozen.goes_on();
 }
+
+#[test]
+fn a_prolonged_freeze_ends_with_its_holder_or_without_progress() {
+    let (mut slow, other) = (Echo::start("prolonged"), Echo::start("free-prolonged"));
+    let thawer = Thawer::default().with_freeze_max(Duration::from_secs(1));
+    let [copy, crowd] = [(); 2].map(|()| Freezer::new(slow.group.clone(), thawer.clone()));
+    let later = Freezer::new(other.group.clone(), thawer.clone());
+    assert!(copy.hold().unwrap() && copy.prolong(Duration::from_secs(600)));
+    assert!(crowd.hold().unwrap() && later.hold().unwrap());
+    until(5, "the limit of a later freeze", || (!later.is_holding()).then_some(()));
+    assert!(copy.is_holding());
+    copy.thaw();
+    until(5, "the limit of the other holder", || (!crowd.is_holding()).then_some(()));
+
+    until(5, "the end of the break", || copy.hold().unwrap().then_some(()));
+    assert!(copy.prolong(Duration::from_millis(1_100)));
+    until(5, "the end without progress", || (!copy.is_holding()).then_some(()));
+    assert!(!copy.prolong(Duration::from_secs(600)));
+    slow.ask();
+    slow.goes_on();
+}

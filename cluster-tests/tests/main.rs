@@ -47,6 +47,7 @@ mod import;
 mod input;
 mod isolation;
 mod joining;
+mod large_homes;
 mod limits;
 mod linearizability;
 mod links;

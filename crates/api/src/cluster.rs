@@ -171,6 +171,7 @@ impl Api {
             .chain(super::status::disk_problems::of_homes(&self.copies, caller))
             .chain(super::status::disk_problems::of_damaged_homes(state, &self.copies, caller))
             .chain(problems::of_copies(&lagging))
+            .chain(super::status::disk_problems::of_large_homes(&lagging, caller))
             .chain(crate::status::route_problems::find(state, &self.meters, &self.links, caller))
             .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))
             .chain(self.uncopied_problems(state, caller))

@@ -240,9 +240,19 @@ impl Reading<'_> {
             }
         }
         let files = self.draft.files();
-        let new = self.pass.changed.keys().filter(|path| files.get(path).is_none()).count();
-        let entries = files.len() + new + self.tracking.left_out.len();
-        self.source.limits.check_entries(entries.saturating_sub(1) as u64)
+        let new = self.pass.changed.keys().filter(|path| files.get(path).is_none());
+        let further = new.chain(self.tracking.left_out.keys());
+        let entries: usize = files.len() + further.clone().count();
+        self.source.limits.check_entries(entries.saturating_sub(1) as u64)?;
+        let further_bytes: usize = further.map(Vec::len).sum();
+        self.source.limits.check_path_bytes(files.path_bytes + further_bytes as u64)
+    }
+
+    /// Counts a path before it takes memory. The paths of the index count only at the end of the
+    /// search, because some of them may be gone.
+    fn count_new_path(&mut self, path: &[u8]) -> Result<(), SourceError> {
+        self.pass.new_path_bytes += path.len() as u64;
+        self.source.limits.check_path_bytes(self.pass.new_path_bytes)
     }
 
     /// Returns whether the copy has the directory that contains `path`.
@@ -290,6 +300,7 @@ impl Reading<'_> {
             let about = match seen {
                 Seen::Entry(about) => about,
                 Seen::LeftOut(reason) => {
+                    self.count_new_path(path)?;
                     self.tracking.left_out.insert(path.to_vec(), reason);
                     return source.limits.check_entries(self.tracking.left_out.len() as u64);
                 }
@@ -352,7 +363,9 @@ impl Reading<'_> {
                 Changed::File
             }
         };
-        self.pass.changed.insert(path.to_vec(), changed);
+        if self.pass.changed.insert(path.to_vec(), changed).is_none() && origin.is_none() {
+            self.count_new_path(path)?;
+        }
         Ok(())
     }
 

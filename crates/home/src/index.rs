@@ -55,6 +55,8 @@ pub(crate) struct Files {
     /// Size of all files without holes, in bytes, and the number of all hashes.
     bytes: u64,
     hashes: usize,
+    /// Length of all paths, in bytes.
+    pub(crate) path_bytes: u64,
     /// Sum of the digests of all entries.
     pub(crate) digest: u64,
     /// Number of the latest walk through HOME or through a directory in it.
@@ -198,6 +200,7 @@ impl Files {
         let previous = self.entries.remove(path);
         if let Some(previous) = &previous {
             self.bytes -= previous.bytes();
+            self.path_bytes -= path.len() as u64;
             self.digest = self.digest.wrapping_sub(of_entry(path, previous.size, previous.content));
             self.hashes -= previous.hash_count();
             self.incomplete.remove(path);
@@ -210,6 +213,7 @@ impl Files {
                 entry.hashes = None;
             }
             self.bytes += entry.bytes();
+            self.path_bytes += path.len() as u64;
             self.digest = self.digest.wrapping_add(of_entry(path, entry.size, entry.content));
             self.hashes += entry.hash_count();
             self.incomplete.extend(entry.lacks.map(|reason| (path.clone(), reason)));

@@ -110,6 +110,7 @@ mod tree;
 mod unsynced;
 mod unwatched;
 mod watch;
+mod watchers;
 mod writer;
 
 pub use digests::{Digests, Pace};
@@ -120,9 +121,10 @@ pub use last_synced::last_synced;
 pub use left_out::drop_skipped;
 pub use receiver::Receiver;
 pub use skip::Skip;
-pub use source::{Abilities, Freezer, Limits, Round, Source, SourceError};
+pub use source::{Abilities, Freezer, FrozenFiles, Limits, Round, Source, SourceError};
 pub use store::{
     CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, OwnPointError,
     PointReceiver, StoreError, VERSION_FILE, is_same_state, retained,
 };
 pub use watch::Watcher;
+pub use watchers::Watchers;

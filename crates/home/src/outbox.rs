@@ -1,4 +1,8 @@
 //! Packs changes into messages.
+//!
+//! Messages wait in memory while the agent stands still, so that the freeze does not depend on the
+//! network, and so that a failed pass can be repeated. A freeze that may outlast its limits sends
+//! them instead.
 
 use std::{
     io,
@@ -7,7 +11,7 @@ use std::{
 
 use fleet_proto::home::{Block, Change};
 
-use crate::{SourceError, blocks, extended};
+use crate::{Freezer, FrozenFiles, SourceError, blocks, extended};
 
 /// Maximum size of a message, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -28,6 +32,8 @@ pub(crate) struct Outbox<'a> {
     bytes: usize,
     /// None while messages are sent at once.
     held: Option<Held>,
+    /// None unless the agent stands still.
+    frozen: Option<(&'a dyn Freezer, FrozenFiles)>,
     /// Size of all messages that were sent, and the time of the last one.
     sent_bytes: usize,
     sent: Instant,
@@ -64,7 +70,8 @@ impl ChangedFile {
 
 impl<'a> Outbox<'a> {
     pub(crate) fn new(send: &'a mut dyn FnMut(Vec<Change>) -> io::Result<()>) -> Self {
-        Self { send, next: Vec::new(), bytes: 0, held: None, sent_bytes: 0, sent: Instant::now() }
+        let sent = Instant::now();
+        Self { send, next: Vec::new(), bytes: 0, held: None, frozen: None, sent_bytes: 0, sent }
     }
 
     pub(crate) fn sent_bytes(&self) -> usize {
@@ -74,16 +81,39 @@ impl<'a> Outbox<'a> {
     /// Fails if the agent has stood still for too long. Sends a sign of life if the other node has
     /// waited for long.
     pub(crate) fn check_time(&mut self) -> Result<(), SourceError> {
+        let may_go_on: bool = self.prolong()?;
         match &self.held {
-            Some(held) if held.began.elapsed() >= held.limit => {
-                Err(SourceError::TooSlow { max: held.limit })
+            Some(held) if held.began.elapsed() < held.limit => Ok(()),
+            Some(_) if may_go_on => self.send_held(),
+            Some(held) => {
+                let read = self.frozen.as_ref().map(|(_, read)| read.clone()).unwrap_or_default();
+                Err(SourceError::TooSlow { max: held.limit, read })
             }
             None if self.sent.elapsed() >= SILENCE_MAX => self.send(Vec::new(), 0),
-            _ => Ok(()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether the freeze may outlast its limits. Fails if such a freeze has ended.
+    pub(crate) fn prolong(&self) -> Result<bool, SourceError> {
+        let Some((agent, read)) = &self.frozen else { return Ok(false) };
+        match agent.prolong(read) {
+            false if self.held.is_none() => {
+                Err(SourceError::Freeze(io::Error::other("the copy has made no progress")))
+            }
+            may_go_on => Ok(may_go_on),
+        }
+    }
+
+    /// Notes a file that the pass begins to read.
+    pub(crate) fn note_file(&mut self, path: &[u8], bytes: u64) {
+        if let Some((_, read)) = &mut self.frozen {
+            read.add(path, bytes);
         }
     }
 
     fn send(&mut self, message: Vec<Change>, bytes: usize) -> Result<(), SourceError> {
+        self.prolong()?;
         (self.send)(message).map_err(SourceError::Send)?;
         (self.sent_bytes, self.sent) = (self.sent_bytes + bytes, Instant::now());
         Ok(())
@@ -170,25 +200,39 @@ impl<'a> Outbox<'a> {
         let Some(held) = &mut self.held else { return self.send(message, bytes) };
         held.messages.push(message);
         held.bytes += bytes;
-        if held.bytes > HELD_BYTES_MAX {
-            return Err(SourceError::TooMuchChanged { mib: HELD_BYTES_MAX >> 20 });
+        if held.bytes <= HELD_BYTES_MAX {
+            Ok(())
+        } else if self.prolong()? {
+            self.send_held()
+        } else {
+            Err(SourceError::TooMuchChanged { mib: HELD_BYTES_MAX >> 20 })
         }
-        Ok(())
     }
 
     /// Holds back all further messages, because the agent stands still for at most `limit`.
-    pub(crate) fn hold(&mut self, limit: Duration) {
+    pub(crate) fn hold(&mut self, agent: &'a dyn Freezer, limit: Duration) {
         self.held = Some(Held { messages: Vec::new(), bytes: 0, began: Instant::now(), limit });
+        self.frozen = Some((agent, FrozenFiles::default()));
     }
 
-    /// Sends the messages that were held back, and all further ones at once.
-    pub(crate) fn release(&mut self) -> Result<(), SourceError> {
+    fn send_held(&mut self) -> Result<(), SourceError> {
         let held = self.held.take().into_iter().flat_map(|held| held.messages);
         held.into_iter().try_for_each(|message| self.send(message, 0))
     }
 
+    /// Sends the messages that were held back, and all further ones at once.
+    pub(crate) fn release(&mut self) -> Result<(), SourceError> {
+        self.frozen = None;
+        self.send_held()
+    }
+
+    /// Returns whether the freeze has outlasted its limits, so that its changes may have been sent.
+    pub(crate) fn has_overrun(&self) -> bool {
+        self.frozen.is_some() && self.held.is_none()
+    }
+
     /// Drops all changes that were not sent, and sends further ones at once.
     pub(crate) fn discard(&mut self) {
-        (self.held, self.next, self.bytes) = (None, Vec::new(), 0);
+        (self.held, self.frozen, self.next, self.bytes) = (None, None, Vec::new(), 0);
     }
 }

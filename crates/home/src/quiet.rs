@@ -75,7 +75,7 @@ impl Index {
     }
 
     /// Calls `tell` as soon as [`Index::has_writes`] holds, and drops the function of an earlier
-    /// call. `tell` must not block, because the events of all HOMEs wait for it.
+    /// call. `tell` must not block, because the events of other HOMEs wait for it.
     pub fn on_write(&self, tell: impl FnOnce() + Send + 'static) {
         if let Some(watch) = &self.tracking.watch
             && let Some(subject) = &self.tracking.subject

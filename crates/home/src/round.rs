@@ -5,7 +5,7 @@
 //! follows while the agent stands still, so that the copy shows HOME at one moment.
 //!
 //! While an acknowledgement waits, the early passes leave busy files to the last one, which would
-//! have to read them again anyway.
+//! have to read them again anyway. The last pass then takes as long as it needs.
 //!
 //! After each step the draft of the index says what the copy has once it has applied all changes so
 //! far. The parent of each entry is an entry for a directory.
@@ -112,6 +112,8 @@ pub(crate) struct Pass {
     pub(crate) has_looked: bool,
     /// Paths to read.
     pub(crate) changed: BTreeMap<Vec<u8>, Changed>,
+    /// Length of the paths that the pass has found and that the index lacks, in bytes.
+    pub(crate) new_path_bytes: u64,
     /// Inodes of files with several names, of which one name has changed.
     pub(crate) linked: BTreeSet<u64>,
     /// Number of bytes that were read, and [`LOOK_BYTES`] for each path.
@@ -237,7 +239,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Sends the changes up to a moment at which the agent stands still.
-    fn reach_one_moment(&mut self, agent: &dyn Freezer) -> Result<(), SourceError> {
+    fn reach_one_moment(&mut self, agent: &'a dyn Freezer) -> Result<(), SourceError> {
         if self.tracking.unwatched.needs_proof() {
             let go_on = || self.outbox.check_time();
             self.tracking.unwatched.watch_all(self.tree, self.draft.files(), go_on)?;
@@ -255,7 +257,7 @@ impl<'a> Reading<'a> {
             let may_walk =
                 is_last || !self.tracking.is_watched() || self.draft.files().len() <= FEW_ENTRIES;
             match self.frozen_pass(agent, limit, may_walk) {
-                Err(error) if is_last => return Err(error),
+                Err(error) if is_last || self.outbox.has_overrun() => return Err(error),
                 Err(SourceError::TooSlow { .. })
                     if limit < limits.frozen_long && self.outbox.sent_bytes() >= MUCH_BYTES =>
                 {
@@ -274,10 +276,10 @@ impl<'a> Reading<'a> {
     }
 
     /// Makes a pass while the agent stands still. If the pass fails, the round goes on as if it had
-    /// not happened.
+    /// not happened, unless the pass has sent changes.
     fn frozen_pass(
         &mut self,
-        agent: &dyn Freezer,
+        agent: &'a dyn Freezer,
         limit: Duration,
         may_walk: bool,
     ) -> Result<(), SourceError> {
@@ -288,8 +290,9 @@ impl<'a> Reading<'a> {
         agent.await_break();
         let began = Instant::now();
         let passed = Frozen::new(agent).and_then(|_frozen| {
-            self.outbox.hold(limit);
+            self.outbox.hold(agent, limit);
             self.pass(may_walk, true)?;
+            self.outbox.prolong()?;
             // So the numbers of two rounds at once have the order of their contents.
             self.take_number();
             let expired = || SourceError::Freeze(io::Error::other("the freeze reached its limit"));
@@ -298,6 +301,9 @@ impl<'a> Reading<'a> {
         self.frozen += began.elapsed();
         if passed.is_ok() {
             return self.outbox.release();
+        }
+        if self.outbox.has_overrun() {
+            return passed;
         }
         self.outbox.discard();
         self.draft.undo_after(changes);

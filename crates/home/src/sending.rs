@@ -175,6 +175,7 @@ impl Reading<'_> {
         }
         let header = Change { extended, ..header(path, change::Kind::File, &about) };
         let mut changed = ChangedFile::new(header);
+        self.outbox.note_file(path, about.stored.min(about.size));
         let hashes = self.send_sound_blocks(&file, &about, &mut changed)?;
         entry.content = hashes.digest();
         entry.hashes = Some(hashes);

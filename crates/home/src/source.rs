@@ -1,9 +1,9 @@
 //! Reads a HOME and finds what differs from a copy.
 
-use std::{fs::File, io, num::NonZeroUsize, path::Path, time::Duration};
+use std::{fmt, fs::File, io, num::NonZeroUsize, path::Path, time::Duration};
 
 use fleet_proto::home::Change;
-use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX};
+use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX, HOME_PATH_BYTES_MAX};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
@@ -19,6 +19,39 @@ use crate::{
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 40;
 /// Default of [`Limits::sweep_rounds`].
 pub(crate) const SWEEP_ROUNDS: usize = 120;
+/// The way out for a HOME that exceeds a limit. It must never advise to skip a program's data.
+const SHRINK: &str = "delete files, or give the agent `--home local` and let its program replicate \
+                      its own data";
+
+/// The files that a round has read, or has begun to read, while the agent stood still.
+#[derive(Clone, Debug, Default)]
+pub struct FrozenFiles {
+    /// Size of all these files, in bytes.
+    pub bytes: u64,
+    /// Size and path of the largest one.
+    largest: (u64, Vec<u8>),
+}
+
+impl FrozenFiles {
+    pub(crate) fn add(&mut self, path: &[u8], bytes: u64) {
+        self.bytes = self.bytes.saturating_add(bytes);
+        if bytes > self.largest.0 {
+            self.largest = (bytes, path.to_vec());
+        }
+    }
+}
+
+impl fmt::Display for FrozenFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.bytes >> 20, self.largest.0 >> 20) {
+            (_, 0) => write!(f, "many files, or a slow disk"),
+            (all, largest) => {
+                let path = String::from_utf8_lossy(&self.largest.1);
+                write!(f, "{all} MiB of changed files, of which {path:?} has {largest} MiB")
+            }
+        }
+    }
+}
 
 /// Stops an agent's processes for a moment, so that its files do not change while they are read.
 pub trait Freezer {
@@ -30,6 +63,11 @@ pub trait Freezer {
     /// after [`FREEZE_SECONDS_MAX`], which another holder may have used up.
     fn is_holding(&self) -> bool {
         true
+    }
+    /// Hears that a frozen pass makes progress. Returns whether the freeze may outlast its limits,
+    /// because an answer waits for the round.
+    fn prolong(&self, _read: &FrozenFiles) -> bool {
+        false
     }
     /// Lets the processes continue. Follows each call of `freeze`, even one that failed.
     fn thaw(&self);
@@ -78,7 +116,9 @@ pub struct Abilities {
 pub struct Limits {
     /// Maximum number of files, directories and links.
     pub entries: u64,
-    /// Maximum time for which the agent stands still.
+    /// Maximum length of all their paths, in bytes.
+    pub path_bytes: u64,
+    /// Maximum time for which the agent stands still, unless [`Freezer::prolong`] allows more.
     pub frozen: Duration,
     /// The same for a second attempt, in a round that has sent so much that it must not fail.
     pub frozen_long: Duration,
@@ -91,12 +131,18 @@ impl Limits {
         let max = self.entries;
         if entries > max { Err(SourceError::TooManyEntries { max }) } else { Ok(()) }
     }
+
+    pub(crate) fn check_path_bytes(&self, bytes: u64) -> Result<(), SourceError> {
+        let max = self.path_bytes;
+        if bytes > max { Err(SourceError::PathsTooLong { max }) } else { Ok(()) }
+    }
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
             entries: HOME_ENTRIES_MAX,
+            path_bytes: HOME_PATH_BYTES_MAX,
             frozen: Duration::from_millis(250),
             frozen_long: Duration::from_secs(FREEZE_SECONDS_MAX),
             sweep_rounds: NonZeroUsize::new(SWEEP_ROUNDS),
@@ -127,11 +173,14 @@ pub struct Round {
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// HOME has too many files.
-    #[error(
-        "HOME has more than {max} files and directories: delete some, or name directories that \
-         need not be copied in `skip` in the runtime's definition"
-    )]
+    #[error("HOME has more than {max} files and directories: {SHRINK}")]
     TooManyEntries {
+        /// The limit.
+        max: u64,
+    },
+    /// The index of HOME would take too much memory.
+    #[error("HOME has more than {max} bytes in the paths of its files: {SHRINK}")]
+    PathsTooLong {
         /// The limit.
         max: u64,
     },
@@ -145,7 +194,7 @@ pub enum SourceError {
         path: String,
     },
     /// A file is too large.
-    #[error("{path} in HOME has {bytes} bytes, the limit is {FILE_BYTES_MAX}: delete the file")]
+    #[error("{path} in HOME has {bytes} bytes, the limit is {FILE_BYTES_MAX}: {SHRINK}")]
     FileTooLarge {
         /// Path below HOME.
         path: String,
@@ -154,12 +203,14 @@ pub enum SourceError {
     },
     /// Reading HOME would stop the agent for too long.
     #[error(
-        "the agent would stand still for more than {max:?} while HOME is read: name directories \
-         with many or large files that need not be copied in `skip` in the runtime's definition"
+        "the agent would stand still for more than {max:?} while HOME is read ({read}): keep \
+         busy files small, or give the agent `--home local` and use its database's own replication"
     )]
     TooSlow {
         /// The limit.
         max: Duration,
+        /// The files that were read until then.
+        read: FrozenFiles,
     },
     /// Too much has changed between the last pass and the freeze.
     #[error("more than {mib} MiB changed in HOME while it was read; the next attempt may succeed")]
@@ -189,6 +240,12 @@ impl SourceError {
         ["would stand still", "changed in HOME while", "cannot be frozen"]
             .iter()
             .any(|words| message.contains(words))
+    }
+
+    /// Returns whether `message` tells of a HOME that exceeds a limit, so that no node can copy it.
+    pub fn exceeds_limit(message: &str) -> bool {
+        message.contains("HOME has more than ")
+            || message.contains(" in HOME has ") && message.contains(" bytes, the limit is ")
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! Choice: inotify watches each directory. fanotify needs no watches, but it reports every write to
 //! the file system, also those of the database and of the copies, and not all file systems support
-//! it. All HOMEs share one queue, because root may have only 128 of them.
+//! it. The HOMEs of one fleet share a queue, see `watchers.rs`.
 //!
 //! Guarantee: the kernel queues an event before the call that caused it returns, and a process
 //! freezes only between two calls. So [`Watch::take`] has all events of a frozen agent, or asks for
@@ -17,15 +17,13 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    fmt, fs, io,
+    fmt, io,
     mem::MaybeUninit,
     os::fd::{AsRawFd, OwnedFd},
-    sync::{Arc, Mutex, MutexGuard, Weak},
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
     fs::{
         AtFlags,
         inotify::{self, CreateFlags, ReadFlags, WatchFlags},
@@ -38,19 +36,14 @@ use crate::{
     Skip,
     marks::{Mark, Marks},
     tree::{Tree, split},
+    watchers::Watches,
 };
 
-/// Pause after the queue was emptied, so that a busy agent wakes the thread only 20 times a second.
-const BATCH_PAUSE: Duration = Duration::from_millis(50);
-/// Time after which the thread checks whether the watcher still exists.
-const IDLE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 /// Size of the buffer for events, and the smallest size of an event, in bytes.
 const BUFFER_BYTES: usize = 16 << 10;
 const EVENT_BYTES_MIN: u64 = 16;
 /// Number of files that take less time to compare than to watch.
 const FEW_FILES: usize = 64;
-/// File with the number of watches that all processes of a user may have together.
-const WATCHES_MAX: &str = "/proc/sys/fs/inotify/max_user_watches";
 
 /// Events that change the names in a directory.
 const NAMES: ReadFlags = ReadFlags::CREATE
@@ -74,8 +67,8 @@ const FILE_EVENTS: WatchFlags = WatchFlags::OPEN
     .union(WatchFlags::ONESHOT)
     .union(WatchFlags::DONT_FOLLOW);
 
-/// Receives the kernel's reports on changes in all HOMEs of a node.
-#[derive(Debug)]
+/// Receives the kernel's reports on changes in the HOMEs of a fleet. Clones share the queues.
+#[derive(Clone, Debug)]
 pub struct Watcher {
     directories: Arc<Shared>,
     /// Treats each file as a directory without content, whose path is the number of its inode.
@@ -85,10 +78,9 @@ pub struct Watcher {
 }
 
 #[derive(Debug)]
-struct Shared {
-    queue: OwnedFd,
-    /// Maximum number of watched directories.
-    directories_max: usize,
+pub(crate) struct Shared {
+    pub(crate) queue: OwnedFd,
+    watches: Arc<Watches>,
     state: Mutex<State>,
 }
 
@@ -132,25 +124,20 @@ impl Watched {
 }
 
 impl Watcher {
-    /// Starts threads that empty the kernel's queues for as long as the watcher is in use.
-    ///
-    /// Directories get half of the user's watches, and an eighth is left to other programs.
-    pub fn start() -> io::Result<Self> {
-        let allowed = fs::read_to_string(WATCHES_MAX)?;
-        let allowed: usize = allowed.trim().parse().map_err(io::Error::other)?;
-        let watcher = Self::without_threads(allowed / 2, allowed / 8 * 3)?;
-        for shared in [&watcher.directories, &watcher.files].map(Arc::downgrade) {
-            std::thread::Builder::new()
-                .name("home-events".into())
-                .spawn(move || listen(&shared))?;
-        }
-        Ok(watcher)
+    /// Returns a watcher whose queues only [`Watch::take`] and [`Shared::drain`] empty.
+    pub(crate) fn new([directories, files]: [Arc<Watches>; 2]) -> io::Result<Self> {
+        let (directories, files) = (Shared::new(directories)?, Shared::new(files)?);
+        Ok(Self { directories, files, few_files: FEW_FILES })
     }
 
-    /// Returns a watcher whose queues only [`Watch::take`] empties.
+    /// Returns a watcher that shares its watches with nobody.
+    #[cfg(test)]
     pub(crate) fn without_threads(directories_max: usize, files_max: usize) -> io::Result<Self> {
-        let (directories, files) = (Shared::new(directories_max)?, Shared::new(files_max)?);
-        Ok(Self { directories, files, few_files: FEW_FILES })
+        Self::new([directories_max, files_max].map(Watches::new))
+    }
+
+    pub(crate) fn queues(&self) -> [&Arc<Shared>; 2] {
+        [&self.directories, &self.files]
     }
 
     /// Returns a watch without directories.
@@ -164,21 +151,15 @@ impl Watcher {
     }
 }
 
-/// Empties the queue between the rounds, because the queue holds only 16,384 events.
-fn listen(shared: &Weak<Shared>) {
-    while let Some(shared) = shared.upgrade() {
-        let queue = &mut [PollFd::new(&shared.queue, PollFlags::IN)];
-        if poll(queue, Some(&IDLE)) != Ok(0) {
-            drop(shared.current_state());
-            std::thread::sleep(BATCH_PAUSE);
-        }
-    }
-}
-
 impl Shared {
-    fn new(directories_max: usize) -> io::Result<Arc<Self>> {
+    fn new(watches: Arc<Watches>) -> io::Result<Arc<Self>> {
         let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-        Ok(Arc::new(Self { queue, directories_max, state: Mutex::default() }))
+        Ok(Arc::new(Self { queue, watches, state: Mutex::default() }))
+    }
+
+    /// Empties the queue.
+    pub(crate) fn drain(&self) {
+        drop(self.current_state());
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -188,9 +169,11 @@ impl Shared {
     /// Returns the state after all events that the kernel has queued so far.
     fn current_state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state();
+        let watched: usize = state.directories.len();
         if self.read_events(&mut state).is_err() {
             state.lose_events();
         }
+        self.watches.give_back(watched - state.directories.len());
         state
     }
 
@@ -301,7 +284,7 @@ impl Watch {
         let mut state = self.shared.state();
         let number = inotify::add_watch(&self.shared.queue, watched, events)?;
         let is_new: bool = !state.directories.contains_key(&number);
-        if is_new && state.directories.len() >= self.shared.directories_max {
+        if is_new && !self.shared.watches.take(state.directories.len()) {
             inotify::remove_watch(&self.shared.queue, number)?;
             return Err(Errno::NOSPC.into());
         }
@@ -355,6 +338,7 @@ impl Drop for Watch {
             paths.retain(|(id, _)| *id != self.id);
             if paths.is_empty() {
                 state.directories.remove(&number);
+                self.shared.watches.give_back(1);
                 // This fails if the directory was deleted, which has ended the watch.
                 let _ = inotify::remove_watch(&self.shared.queue, number);
             }

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fleet_home::{Freezer, Index, Skip, Source, Watcher};
+use fleet_home::{Freezer, Index, Skip, Source, Watchers};
 use fleet_proto::home::Change;
 use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
 
@@ -61,7 +61,8 @@ fn such_changes_are_found_in_every_round() {
     write(1);
     let_clock_tick();
     let (skip, uid) = (Skip::default(), file.metadata().unwrap().uid());
-    let (mut index, watcher) = (Index::default(), Watcher::start().unwrap());
+    let watchers = Watchers::start().unwrap();
+    let (mut index, watcher) = (Index::default(), watchers.of(&"f".parse().unwrap()));
     let mut sync = |freezer: Option<&dyn Freezer>| {
         let mut source = Source::new(home.path(), &skip, uid);
         source.watcher = Some(&watcher);
@@ -114,7 +115,8 @@ fn a_file_that_has_changed_without_an_event_is_read_again_in_the_freeze() {
     // SAFETY: the page stays mapped.
     let write = |value| unsafe { page.write_volatile(value) };
     let (skip, uid) = (Skip::default(), file.metadata().unwrap().uid());
-    let (mut index, watcher) = (Index::default(), Watcher::start().unwrap());
+    let watchers = Watchers::start().unwrap();
+    let (mut index, watcher) = (Index::default(), watchers.of(&"f".parse().unwrap()));
     let mut source = Source::new(home.path(), &skip, uid);
     source.watcher = Some(&watcher);
     source.limits.frozen = FROZEN;

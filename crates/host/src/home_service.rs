@@ -43,6 +43,7 @@ use crate::{
         quiet::{Circumstances, Question, Quiet},
         served::Served,
         serving::{DOWNLOADED, Remembered, Serving},
+        turns::apart,
         writes::EarlyRound,
     },
     host::{Host, standstill::Standstill},
@@ -154,6 +155,13 @@ fn refused(code: Code, reason: &str, message: String) -> Status {
     status(code, reason, message, &[])
 }
 
+/// Returns whether a call fetches an earlier state, which has nothing to do with the caller's copy.
+fn is_for_history(start: &SyncStart) -> bool {
+    !["", "home", "copy", DOWNLOADED].contains(&start.point.as_str())
+        && start.base == 0
+        && !start.inherits
+}
+
 /// Compresses a response.
 fn pack(response: &SyncResponse) -> SyncResponse {
     let packed = lz4_flex::compress_prepend_size(&response.encode_to_vec());
@@ -161,6 +169,23 @@ fn pack(response: &SyncResponse) -> SyncResponse {
 }
 
 impl Call {
+    /// Waits for a turn, and answers the call.
+    async fn answer_in_turn(self) {
+        let homes = self.host.homes().clone();
+        let run: Run = (self.agent.clone(), self.start.generation);
+        let (is_arrival, is_history) = (self.start.inherits, is_for_history(&self.start));
+        let is_awaited = || is_arrival || !is_history && homes.demands.is_awaited(&run);
+        let awaited = async {
+            while !is_awaited() {
+                tokio::time::sleep(AWAITED_POLL).await;
+            }
+        };
+        let Serving { rounds, first_rounds, .. } = &homes.serving;
+        let turns = if self.start.is_first || is_history { first_rounds } else { rounds };
+        let party = (self.agent.fleet.clone(), self.reader);
+        turns.run(party, awaited, move || self.answer()).await;
+    }
+
     /// Sends the difference, and remembers what the copy has then. This blocks.
     fn answer(mut self) {
         self.copy.early_round = None;
@@ -211,12 +236,12 @@ impl Call {
         let Served { state, generation, descent, is_new } = homes.served(&self.agent, &start)?;
         self.check_state(state)?;
         let open = match homes.of(&self.agent).open(state) {
+            Ok(open) if is_for_history(&start) => Some(open.unlocking_point()),
             Ok(open) => Some(open),
             Err(_) if is_new => None,
             Err(error) => return Err(not_read(error)),
         };
-        let mut number: StateNumber = StateNumber::default();
-        let mut acknowledged: (u64, u64) = (0, 0);
+        let (mut number, mut acknowledged) = (StateNumber::default(), (0, 0));
         let round = match &open {
             Some(open) if state == "home" => {
                 let (round, numbered) = self.read_home(open, generation, rest.is_none())?;
@@ -228,7 +253,7 @@ impl Call {
                 let copy = homes.copy(&self.agent).filter(|_| state == "copy" && generation > 0);
                 let numbers = copy.map(|it| (it.label.number(), it.label.acknowledged));
                 (number, acknowledged) = numbers.unwrap_or_default();
-                self.read(open.path(), open.owner(), None, false)?
+                self.read_stored(open)?
             }
             None => {
                 let empty = tempfile::tempdir().map_err(not_read)?;
@@ -314,6 +339,13 @@ impl Call {
         }
     }
 
+    /// Sends the difference between a copy or an earlier state here and the caller's files.
+    fn read_stored(&mut self, open: &OpenState) -> Result<Round, Status> {
+        let round: Round = self.read(open.path(), open.owner(), None, false)?;
+        self.host.homes().of(&self.agent).check_still_open(open).map_err(not_read)?;
+        Ok(round)
+    }
+
     /// Sends the difference between the HOME and the copy, and returns the number of the new state.
     fn read_home(
         &mut self,
@@ -359,13 +391,14 @@ impl Call {
         let run: Run = (agent.clone(), self.start.generation);
         let (reader, serial): (NodeId, u64) = (self.reader, self.serial);
         let note_moment = || host.homes().demands.note_moment(&run, reader, serial);
+        let watcher = is_home.then(|| serving.watcher(agent)).flatten();
         let mut source = Source::new(path, &skip, uid);
         source.numbering = numbering;
         source.on_moment = is_home.then_some(&note_moment as &dyn Fn());
         source.is_awaited = host.homes().demands.is_awaited(&run);
         source.limits = host.pacing(agent).limits(self.copy.synced.map(|at| at.elapsed()));
         if source.is_awaited {
-            // The sender would give up before the copy is old enough for a longer freeze.
+            // Beyond this time the round sends its changes during the freeze, which prolongs it.
             source.limits.frozen = source.limits.frozen.max(FROZEN_AGEING);
         }
         if source.is_awaited && self.copy.swept.is_some_and(|at| at.elapsed() < SWEEP_PAUSE) {
@@ -373,14 +406,14 @@ impl Call {
         } else {
             self.copy.swept = Some(Instant::now());
         }
-        source.watcher = serving.watcher.as_ref().filter(|_| is_home);
+        source.watcher = watcher.as_ref();
         source.reader = self.copy.abilities;
         // Later rounds read only files that have changed.
         if is_home && (self.copy.base == 0 || host.homes().is_home_damaged(agent)) {
             source.stored = host.homes().of(agent).stored_digests(host.homes().descent(agent).line);
         }
         let stopping = Pacing::stopping(&source.limits);
-        let standstill = Standstill::new(host, agent, stopping);
+        let standstill = Standstill::new(host, agent, stopping).for_answers_of(&run);
         let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
         let mut sent = 0;
         let mut send = |changes: Vec<Change>| {
@@ -449,7 +482,10 @@ impl HomeCopyService for HomeService {
         let SyncStart { takes_hard_links, takes_extended_attributes, .. } = start;
         let abilities = Abilities { takes_hard_links, takes_extended_attributes };
         let index = if start.base == 0 { listed(&mut requests).await? } else { Index::default() };
-        let alone = homes.serving.alone(&agent, reader).await;
+        let alone = match is_for_history(&start) {
+            true => None,
+            false => Some(homes.serving.alone(&agent, reader).await),
+        };
         if start.base == 0 && start.point.is_empty() {
             homes.demands.note_safe_round(&(agent.clone(), generation), reader, None);
         }
@@ -480,17 +516,7 @@ impl HomeCopyService for HomeService {
         fleet_runtime::spawn(async move {
             let _alone = alone;
             if !call.answers.is_closed() {
-                let run = (call.agent.clone(), generation);
-                let is_arrival = call.start.inherits;
-                let is_awaited = || is_arrival || homes.demands.is_awaited(&run);
-                let awaited = async {
-                    while !is_awaited() {
-                        tokio::time::sleep(AWAITED_POLL).await;
-                    }
-                };
-                let Serving { rounds, first_rounds, .. } = &homes.serving;
-                let turns = if call.start.is_first { first_rounds } else { rounds };
-                turns.run(awaited, move || call.answer()).await;
+                call.answer_in_turn().await;
             }
         });
         Ok(Response::new(ReceiverStream::new(responses)))
@@ -508,7 +534,7 @@ impl HomeCopyService for HomeService {
         if is_source && self.host.homes().update_now(&id, generation).await {
             if apply {
                 let store = self.host.homes().of(&id);
-                let applied = tokio::task::spawn_blocking(move || store.complete_copy().is_ok());
+                let applied = apart(move || store.complete_copy().is_ok());
                 if !applied.await.unwrap_or(false) {
                     return Err(Status::unavailable("the copy has not taken its journal"));
                 }

@@ -158,7 +158,7 @@ pub fn thaw_all(parent: &Group) {
 }
 
 /// Freezes a control group and thaws the group again in any case: after an error, when this value
-/// is dropped, after [`crate::FREEZE_MAX`], and when this process dies.
+/// is dropped, after [`crate::FREEZE_MAX`] unless prolonged, and when this process dies.
 pub struct Freezer {
     group: Group,
     thawer: Thawer,
@@ -213,6 +213,13 @@ impl Freezer {
             *frozen = Hold::take(&self.group, &self.thawer)?;
         }
         Ok(frozen.is_some())
+    }
+
+    /// Lets this freezer's freeze last for `time` from now on, even beyond the limit. Returns false
+    /// if the freeze has ended already.
+    #[must_use]
+    pub fn prolong(&self, time: Duration) -> bool {
+        self.frozen().as_mut().is_some_and(|hold| hold.prolong(time))
     }
 
     /// Blocks until the break after the group's previous freeze is over.

@@ -3,7 +3,8 @@
 //! Copies, backups and the turns of a crowded node freeze an agent independently, and a copy may
 //! hang on a slow disk. Overlapping holders therefore share one freeze, which a timer thread ends
 //! after [`FREEZE_MAX`]. A break follows each freeze, so that the agent can serve its connections.
-//! The sleep of an agent has no such limit.
+//! The sleep of an agent has no such limit. A copy for which an answer waits may prolong its freeze
+//! step by step, so that the timer still ends a copy that hangs.
 
 use std::{
     collections::HashMap,
@@ -24,6 +25,8 @@ pub const FREEZE_MAX: Duration = Duration::from_secs(FREEZE_SECONDS_MAX);
 /// Longest break after a freeze. A shorter freeze gets a break of its own length, so that frequent
 /// copies hardly wait.
 pub const BREAK_MAX: Duration = Duration::from_millis(500);
+/// Pause between two checks of a freeze that a holder has prolonged beyond the limit.
+const PROLONGED_POLL: Duration = Duration::from_millis(50);
 
 /// An uninterrupted time in which a group is frozen.
 struct Freeze {
@@ -32,6 +35,16 @@ struct Freeze {
     /// descriptor left when the group must thaw.
     switch: Arc<File>,
     holders: usize,
+    /// Number of the holders that have prolonged the freeze, and the end that they have asked for.
+    prolonging: usize,
+    prolonged_until: Instant,
+}
+
+impl Freeze {
+    fn is_overdue(&self, limit: Duration) -> bool {
+        self.since.elapsed() >= limit
+            && (self.prolonging == 0 || self.prolonged_until <= Instant::now())
+    }
 }
 
 /// The freezes and breaks of all groups, by the path of the group.
@@ -92,14 +105,15 @@ impl Freezes {
     /// Ends the freezes that have reached the limit. Returns the time until the next check; none
     /// if no freeze and no break is left.
     fn expire(&mut self, thawer: &Thawer) -> Option<Duration> {
-        let overdue = self.frozen.iter().filter(|(_, it)| it.since.elapsed() >= self.limit);
+        let overdue = self.frozen.iter().filter(|(_, it)| it.is_overdue(self.limit));
         let overdue: Vec<Group> = overdue.map(|(path, _)| Group::new(path.clone())).collect();
         overdue.iter().for_each(|group| self.end(group, thawer));
         self.break_ends.retain(|_, end| *end > Instant::now());
         self.has_timer = !self.frozen.is_empty() || !self.break_ends.is_empty();
         // A later freeze also expires later, so nothing has to wake the timer.
         let oldest: Option<Duration> = self.frozen.values().map(|it| it.since.elapsed()).max();
-        self.has_timer.then(|| self.limit.saturating_sub(oldest.unwrap_or_default()))
+        let left: Option<Duration> = self.limit.checked_sub(oldest.unwrap_or_default());
+        self.has_timer.then(|| left.unwrap_or(PROLONGED_POLL))
     }
 
     fn start_timer(&mut self, thawer: &Thawer) -> io::Result<()> {
@@ -123,6 +137,7 @@ pub(crate) struct Hold {
     group: Group,
     thawer: Thawer,
     switch: Arc<File>,
+    is_prolonging: bool,
 }
 
 impl Hold {
@@ -138,11 +153,27 @@ impl Hold {
         thawer.note(group);
         let since: Instant = Instant::now();
         switch.write_all(b"1").map_err(group.error())?;
-        let new: Freeze = Freeze { since, switch: Arc::new(switch), holders: 0 };
+        let switch: Arc<File> = Arc::new(switch);
+        let new = Freeze { since, switch, holders: 0, prolonging: 0, prolonged_until: since };
         let freeze: &mut Freeze = freezes.frozen.entry(group.path().to_owned()).or_insert(new);
         freeze.holders += 1;
         let switch: Arc<File> = freeze.switch.clone();
-        Ok(Some(Self { group: group.clone(), thawer: thawer.clone(), switch }))
+        Ok(Some(Self {
+            group: group.clone(),
+            thawer: thawer.clone(),
+            switch,
+            is_prolonging: false,
+        }))
+    }
+
+    /// Keeps the timer from ending the freeze for `time`, unless this value is dropped earlier.
+    /// Returns false if the freeze has ended already.
+    pub(crate) fn prolong(&mut self, time: Duration) -> bool {
+        let freezes: &mut Freezes = &mut self.thawer.freezes();
+        let Some(freeze) = freezes.of(self) else { return false };
+        freeze.prolonging += usize::from(!std::mem::replace(&mut self.is_prolonging, true));
+        freeze.prolonged_until = freeze.prolonged_until.max(Instant::now() + time);
+        true
     }
 
     /// Returns whether the group has been frozen ever since [`Hold::take`].
@@ -156,6 +187,7 @@ impl Drop for Hold {
         let freezes: &mut Freezes = &mut self.thawer.freezes();
         let Some(freeze) = freezes.of(self) else { return };
         freeze.holders -= 1;
+        freeze.prolonging -= usize::from(self.is_prolonging);
         if freeze.holders == 0 {
             freezes.end(&self.group, &self.thawer);
         }

@@ -61,6 +61,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("reference/moves.md#balance", &["NODES_UNEVEN"]),
     ("reference/moves.md#keepers-that-lag", &["HOME_BEHIND"]),
     ("reference/homes.md#rules", &["HOME_UNKEPT"]),
+    ("reference/homes.md#large-homes", &["HOME_SLOW", "HOME_NOT_COPYABLE"]),
     ("reference/homes.md#damage", &["HOME_DAMAGED", "NODE_DISK_DAMAGE"]),
     ("reference/backups.md#damage", &["BACKUP_DAMAGED", "BACKUP_REPAIRED"]),
     ("reference/condition.md#reasons", &["AGENT_NOT_SERVING", "AGENT_CHANNEL_DOWN"]),

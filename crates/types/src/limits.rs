@@ -147,6 +147,9 @@ pub const HOME_AGE_MAX_S: u32 = 60;
 pub const HOME_AGE_S_LONGEST: u32 = 365 * 24 * 3_600;
 /// Maximum number of files, directories and links in a HOME that is copied or imported.
 pub const HOME_ENTRIES_MAX: u64 = 1_000_000;
+/// Maximum length of all paths in a HOME that is copied, in bytes. The daemon of the agent's node
+/// has them in its memory.
+pub const HOME_PATH_BYTES_MAX: u64 = 64 << 20;
 /// Maximum size of an imported HOME, in bytes.
 pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 /// Maximum number of stored events. When there are more, the oldest event of the most frequent kind
@@ -270,7 +273,8 @@ pub const WATCHERS_MAX: usize = 256;
 /// Longest time for which a call waits until its sleeping agent has woken, in seconds.
 pub const WAKE_SECONDS_MAX: u64 = 240;
 
-/// Longest time for which an agent that is not asleep stays frozen, in seconds.
+/// Longest time for which an agent that is not asleep stays frozen, in seconds, unless one of its
+/// answers waits for a copy.
 ///
 /// The client of WhatsApp hangs up when its keepalive timer is 5 s late.
 pub const FREEZE_SECONDS_MAX: u64 = 4;

@@ -1,6 +1,9 @@
-//! Finds the problems about the room on disks, and about damage.
+//! Finds the problems about the room on disks, about large HOMEs, and about damage.
 
-use fleet_control::{auth::caller::Caller, leader::homes::copies::Copies};
+use fleet_control::{
+    auth::caller::Caller,
+    leader::homes::copies::{Copies, Lagging},
+};
 use fleet_core::{Agent, Node, NodeReport, NodeStatus, State};
 use fleet_proto::{host::DiskRoom, resource, v1::Problem};
 use fleet_types::{AgentId, units::rounded_size};
@@ -54,6 +57,27 @@ pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
         Problem { subject: resource::agent(&agent), ..problem("HOME_NO_ROOM", message, action) }
     };
     copies.too_large().into_iter().filter(|(id, _)| caller.sees(&id.fleet)).map(of_agent).collect()
+}
+
+/// Describes the HOMEs that no keeper could copy, or only slowly.
+pub(crate) fn of_large_homes(lagging: &Lagging, caller: &Caller) -> Vec<Problem> {
+    let uncopyable: &str = "no other keeper would help, and answers wait until the HOME has a copy; \
+                            `fleet-cluster agent home files` shows what takes the room";
+    let slow: &str = "a changed file is read whole, so keep busy files small; or use the database's \
+                      own replication, and give the agent `--home local`";
+    let kinds = [
+        ("HOME_NOT_COPYABLE", &lagging.uncopyable, "gets no current copy", uncopyable),
+        ("HOME_SLOW", &lagging.slow, "answers slowly", slow),
+    ];
+    let mut problems: Vec<Problem> = Vec::new();
+    for (reason, agents, effect, action) in kinds {
+        for (agent, why) in agents.iter().filter(|(id, _)| caller.sees(&id.fleet)) {
+            let message: String = format!("agent {agent} {effect}, because {why}");
+            let subject: String = resource::agent(agent);
+            problems.push(Problem { subject, ..problem(reason, message, action) });
+        }
+    }
+    problems
 }
 
 /// Names the disks on which nodes have found damage.

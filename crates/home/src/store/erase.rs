@@ -35,6 +35,7 @@ impl HomeStore {
             work.discard_copy()?;
         }
         work.discard_uploads()?;
+        work.discard_arriving()?;
         work.delete(super::expiry::HELD)?;
         if !self.home.exists() {
             work.delete(super::numbers::NUMBERS)?;

@@ -168,6 +168,7 @@ impl HomeStore {
         let mut work: Work = Work::start_unrecovered(self)?;
         let names: Vec<String> = self.point_names();
         names.iter().try_for_each(|name| work.delete_point(name))?;
+        work.discard_arriving()?;
         work.empty_trash()?;
         Ok(names.len())
     }

@@ -353,7 +353,7 @@ impl HomeStore {
             _ => self.points().into_iter().find(|point| point.name == state),
         };
         let point = point.ok_or_else(|| StoreError::NoState { state: state.into() })?;
-        Ok(OpenState { path: self.state_path(state), point, _lock: lock })
+        Ok(OpenState { path: self.state_path(state), point, lock: Some(lock) })
     }
 
     /// Returns the directory of `home`, of `copy` or of the point with this name.
@@ -403,7 +403,8 @@ impl HomeStore {
 pub struct OpenState {
     path: PathBuf,
     point: Point,
-    _lock: fs::File,
+    /// None after [`OpenState::unlocking_point`].
+    lock: Option<fs::File>,
 }
 
 impl OpenState {

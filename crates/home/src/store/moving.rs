@@ -2,9 +2,13 @@
 //!
 //! The new point begins as the state here that is closest in time, and shares its files with that
 //! state. So only the differences travel and take room.
+//!
+//! A transfer can take minutes, and the copy on either node must go on meanwhile. So the receiver
+//! works in a folder with a lock of its own, and the sender reads its point without a lock.
 
 use std::{
     fs, io,
+    os::unix::fs::MetadataExt,
     path::PathBuf,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -13,9 +17,10 @@ use fleet_proto::{
     home::{KnownFiles, SyncResponse},
     host::Point,
 };
+use rustix::fs::fstat;
 
 use super::{
-    HomeStore, StoreError,
+    HomeStore, OpenState, StoreError,
     labels::PointLabel,
     retention::{is_same_state, parse_name},
     work::{NEW, Work},
@@ -29,10 +34,15 @@ use crate::{
     writer::{self, Writer},
 };
 
-/// Writes a point that another node sends. Other operations on the agent's files wait meanwhile.
+/// Name of the folder with the point that is being received.
+const ARRIVING: &str = "arriving";
+
+/// Writes a point that another node sends. Only the receivers of other points wait meanwhile.
 ///
 /// A receiver that is dropped before [`PointReceiver::finish`] adds no point.
 pub struct PointReceiver {
+    store: HomeStore,
+    /// Holds the folder with the new point.
     work: Work,
     writer: Writer,
     directory: PathBuf,
@@ -42,25 +52,69 @@ pub struct PointReceiver {
 }
 
 impl HomeStore {
+    fn arriving(&self) -> Self {
+        Self { store: self.path(ARRIVING), ..self.writing_for(Purpose::History) }
+    }
+
     /// Starts to receive a point of another node. Returns none if this node has that state.
     pub fn receive_point(&self, point: &Point) -> Result<Option<PointReceiver>, StoreError> {
-        let mut work = Work::start(&self.writing_for(Purpose::History))?;
         // The agent changes the files of its HOME in place, so a point must not share them.
         let states = self.points().into_iter().filter(|state| state.name != "home");
         let closest =
             states.min_by_key(|it| (it.at_ms.abs_diff(point.at_ms), !is_same_state(it, point)));
-        let directory = match closest {
-            Some(state) if is_same_state(&state, point) => return Ok(None),
-            Some(state) => work.link(&self.state_path(&state.name), &Skip::default())?,
-            None => {
-                let new = self.path(NEW);
-                fs::create_dir(&new).at(&new)?;
-                new
+        if closest.as_ref().is_some_and(|state| is_same_state(state, point)) {
+            return Ok(None);
+        }
+        let mut work = Work::start_unrecovered(&self.arriving())?;
+        work.discard(&work.path(NEW))?;
+        work.delete(writer::SUCCESSOR)?;
+        work.empty_trash()?;
+        let directory: PathBuf = work.path(NEW);
+        match closest {
+            Some(state) => {
+                // A round changes a file of the copy in place, until the file has a second name.
+                let _lock = (state.name == "copy").then(|| self.lock_complete()).transpose()?;
+                work.link(&self.state_path(&state.name), &Skip::default())?;
             }
-        };
+            None => fs::create_dir(&directory).at(&directory)?,
+        }
         let writer = Writer::new(Tree::new(&directory).at(&directory)?, point.uid);
-        let point = point.clone();
-        Ok(Some(PointReceiver { work, writer, directory, point, is_complete: false, digest: None }))
+        let (store, point) = (self.writing_for(Purpose::History), point.clone());
+        let (is_complete, digest) = (false, None);
+        Ok(Some(PointReceiver { store, work, writer, directory, point, is_complete, digest }))
+    }
+
+    /// Fails if a point was deleted since it was opened, so that its reader may have missed files.
+    pub fn check_still_open(&self, open: &OpenState) -> Result<(), StoreError> {
+        if open.lock.is_some() || self.made_points().contains(&open.point) {
+            return Ok(());
+        }
+        Err(StoreError::NoState { state: open.point.name.clone() })
+    }
+}
+
+impl OpenState {
+    /// Lets other operations go on while a point is read. The reader must then end with
+    /// [`HomeStore::check_still_open`]. A HOME or a copy stays locked.
+    #[must_use]
+    pub fn unlocking_point(self) -> Self {
+        let is_point: bool = parse_name(&self.point.name).is_some();
+        Self { lock: self.lock.filter(|_| !is_point), ..self }
+    }
+}
+
+impl Work {
+    /// Discards the point that is being received. Its receiver then fails.
+    pub(super) fn discard_arriving(&mut self) -> Result<(), StoreError> {
+        self.discard(&self.path(ARRIVING))
+    }
+
+    /// Discards what a receiver of a point has left behind.
+    pub(super) fn discard_abandoned_point(&mut self) -> Result<(), StoreError> {
+        match Self::try_start(&self.store.arriving())? {
+            Some(_idle) => self.discard_arriving(),
+            None => Ok(()),
+        }
     }
 }
 
@@ -87,7 +141,7 @@ impl PointReceiver {
     }
 
     /// Adds the point. Fails if the last message had no `end`.
-    pub fn finish(mut self) -> Result<(), StoreError> {
+    pub fn finish(self) -> Result<(), StoreError> {
         let Point { name, at_ms, generation, bytes, uid, is_replaced } = self.point;
         let (series, seconds) =
             parse_name(&name).ok_or(StoreError::NoState { state: name.clone() })?;
@@ -98,10 +152,17 @@ impl PointReceiver {
         let label =
             PointLabel { uid, generation, at_ms, bytes, base: 0, digest: self.digest, is_replaced };
         let made = UNIX_EPOCH + Duration::from_secs(seconds.into());
-        self.work.add_point(series.prefix, &self.directory, &label, made)?;
-        self.work.keep_newest(series, SystemTime::now())?;
+        let mut work = Work::start(&self.store)?;
+        // A purge must not be followed by a point that was on its way.
+        let own: u64 = fstat(self.work.tree.root()).at(&self.directory)?.st_ino;
+        if !fs::metadata(work.path(ARRIVING)).is_ok_and(|about| about.ino() == own) {
+            return Err(StoreError::Changed);
+        }
+        work.add_point(series.prefix, &self.directory, &label, made)?;
+        work.discard_arriving()?;
+        work.keep_newest(series, SystemTime::now())?;
         // The next operation deletes what cannot be deleted now.
-        let _ = self.work.trash.empty();
+        let _ = work.trash.empty();
         Ok(())
     }
 }

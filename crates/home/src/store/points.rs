@@ -116,6 +116,7 @@ impl HomeStore {
         }
         work.keep_newest(LEFT, now)?;
         work.expire_uploads(now)?;
+        work.discard_abandoned_point()?;
         work.discard_unlabelled_points()?;
         let trash = self.path("trash");
         Ok(work.trash.empty().at(&trash)?)
@@ -130,6 +131,7 @@ impl HomeStore {
         let mut work = Work::start_unrecovered(self)?;
         work.delete_old_left(SystemTime::now())?;
         work.expire_uploads(SystemTime::now())?;
+        work.discard_arriving()?;
         work.discard_copy()?;
         work.discard_leftovers()?;
         for (series, _) in PERIODS {

@@ -1,7 +1,7 @@
 //! The copy of a running agent's HOME is a state that the HOME had.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     fs, io,
     path::{Path, PathBuf},
     sync::{
@@ -14,7 +14,7 @@ use std::{
 use fleet_proto::home::SyncResponse;
 
 use super::fixture::{Fixture, data_bytes};
-use crate::{Freezer, SourceError};
+use crate::{Freezer, FrozenFiles, SourceError};
 
 /// Large enough to fill a message, so that it is sent before the files after it are read.
 const LARGE_BYTES: usize = 2 << 20;
@@ -260,5 +260,88 @@ fn a_pass_that_outlasts_its_freeze_is_repeated() {
     fixture.sync_with(Some(&agent));
     assert_eq!(agent.freezes.get(), 2);
     assert_eq!(fs::read_to_string(fixture.copy().join("a")).unwrap(), "later text");
+    fixture.assert_equal();
+}
+
+/// An agent whose answer waits. It rewrites its table just before each freeze.
+struct Server {
+    table: PathBuf,
+    bytes: usize,
+    freezes: Cell<u8>,
+    /// Number of the steps after which the node ends the freeze.
+    steps_left: Cell<usize>,
+    read: RefCell<String>,
+}
+
+impl Server {
+    fn new(fixture: &Fixture, bytes: usize, steps: usize) -> Self {
+        fixture.write("table", "");
+        let (table, steps_left) = (fixture.home.join("table"), Cell::new(steps));
+        Self { table, bytes, freezes: Cell::new(0), steps_left, read: RefCell::default() }
+    }
+}
+
+impl Freezer for Server {
+    fn freeze(&self) -> io::Result<()> {
+        self.freezes.set(self.freezes.get() + 1);
+        fs::write(&self.table, vec![self.freezes.get(); self.bytes])
+    }
+
+    fn prolong(&self, read: &FrozenFiles) -> bool {
+        self.read.replace(read.to_string());
+        self.steps_left.replace(self.steps_left.get().saturating_sub(1)) > 0
+    }
+
+    fn thaw(&self) {}
+
+    fn processes(&self) -> io::Result<Vec<u32>> {
+        Ok(Vec::new())
+    }
+}
+
+#[test]
+fn an_awaited_round_outlasts_the_limits_of_time_and_of_memory() {
+    for (limit, mib) in [(Duration::ZERO, 2), (Duration::from_secs(600), 65)] {
+        let mut fixture = Fixture::inside(tempfile::tempdir().unwrap());
+        (fixture.limits.frozen, fixture.limits.frozen_long) = (limit, limit);
+        let server = Server::new(&fixture, mib << 20, usize::MAX);
+        fixture.sync_with(Some(&server));
+        assert_eq!(server.freezes.get(), 1);
+        assert!(server.read.borrow().ends_with(&format!("\"table\" has {mib} MiB")));
+        assert!(fs::read(fixture.copy().join("table")).unwrap() == vec![1; mib << 20]);
+    }
+}
+
+#[test]
+fn a_freeze_that_ends_after_it_has_sent_changes_fails_its_round() {
+    let mut fixture = Fixture::new();
+    fixture.limits.frozen = Duration::ZERO;
+    let server = Server::new(&fixture, 8 << 20, 20);
+    assert!(matches!(fixture.read(Some(&server)), Err(SourceError::Freeze(_))));
+    assert_eq!(server.freezes.get(), 1);
+    fixture.sync();
+    fixture.assert_equal();
+}
+
+#[test]
+fn long_paths_have_a_limit_which_a_renamed_directory_does_not_exceed() {
+    let mut fixture = Fixture::watched();
+    fixture.limits.path_bytes = 1_000;
+    (0..9).for_each(|number| fixture.write(&format!("b/{number:0>100}"), ""));
+    fixture.sync();
+    fs::rename(fixture.home.join("b"), fixture.home.join("a")).unwrap();
+    fixture.sync();
+    let further: String = "c".repeat(100);
+    fixture.write(&further, "");
+    let refusal: String = fixture.read(None).unwrap_err().to_string();
+    assert!(refusal.contains("1000 bytes in the paths") && !refusal.contains("skip"), "{refusal}");
+    let others = [
+        SourceError::TooManyEntries { max: 1 },
+        SourceError::FileTooLarge { path: "a".into(), bytes: 1 },
+    ];
+    assert!(others.iter().all(|it| SourceError::exceeds_limit(&it.to_string())));
+    assert!(SourceError::exceeds_limit(&refusal));
+    fs::remove_file(fixture.home.join(further)).unwrap();
+    fixture.sync();
     fixture.assert_equal();
 }

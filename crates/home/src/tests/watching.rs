@@ -16,7 +16,9 @@ use super::{
     fixture::{Fixture, Running, settle},
     syncing::edit,
 };
-use crate::{Freezer, Index, SourceError, Watcher, journal, store::Work, unwatched::Unwatched};
+use crate::{
+    Freezer, Index, SourceError, Watcher, Watchers, journal, store::Work, unwatched::Unwatched,
+};
 
 /// An agent that does something just before each freeze.
 struct Busy<F>(RefCell<F>);
@@ -289,4 +291,36 @@ fn many_files_without_watches_cost_no_write() {
         fixture.store.complete_copy().unwrap();
         assert_eq!(hidden(&fixture), "new");
     }
+}
+
+/// Returns a fixture of a fleet with a number of directories, and whether its HOME is watched.
+fn of_fleet(watchers: &Watchers, fleet: &str, directories: usize) -> (Fixture, bool) {
+    let mut fixture = Fixture::new();
+    fixture.watcher = Some(watchers.of(&fleet.parse().unwrap()));
+    (0..directories).for_each(|number| fixture.write(&format!("{number}/file"), ""));
+    let is_watched: bool = fixture.sync_with(Some(&Running)).0.is_watched;
+    (fixture, is_watched)
+}
+
+#[test]
+fn a_flood_of_events_spoils_only_the_fleets_that_share_its_queue() {
+    for fleets_max in [2, 0] {
+        let watchers = Watchers::new([1_000, 1_000], fleets_max).unwrap();
+        let [(noisy, _), (quiet, _)] = ["noisy", "quiet"].map(|it| of_fleet(&watchers, it, 2));
+        let files = ["0/file", "1/file"].map(|it| fs::File::create(noisy.home.join(it)).unwrap());
+        for file in files.iter().cycle().take(20_000) {
+            std::os::unix::fs::FileExt::write_all_at(file, b"x", 0).unwrap();
+        }
+        assert_eq!(quiet.index.has_no_events(), fleets_max > 0);
+    }
+}
+
+#[test]
+fn a_fleet_that_has_all_watches_leaves_a_small_fleet_its_share() {
+    let watchers = Watchers::new([128, 0], 3).unwrap();
+    let (greedy, is_watched) = of_fleet(&watchers, "greedy", 127);
+    assert!(is_watched && !of_fleet(&watchers, "greedy", 0).1);
+    assert!(of_fleet(&watchers, "small", 1).1 && !of_fleet(&watchers, "large", 100).1);
+    drop(greedy);
+    assert!(of_fleet(&watchers, "large", 127).1);
 }

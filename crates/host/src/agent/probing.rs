@@ -159,7 +159,8 @@ impl Task {
     /// Waits for `pause_ms`, in milliseconds, and probes the agent once.
     ///
     /// Many agents that may rest can work at the same moment. Such an agent is not at fault for a
-    /// probe during which it waited for a processor or for swap.
+    /// probe during which it waited for a processor or for swap. No agent is at fault for a probe
+    /// during a long freeze.
     fn probe(
         &self,
         probe: &Probe,
@@ -177,6 +178,7 @@ impl Task {
         let unprobed: Option<u32> =
             self.child.as_ref().filter(|_| probe.kind == ProbeKind::None).map(Child::pid);
         let (rest, assignment) = (self.idling.rest.clone(), self.assignment.clone());
+        let (homes, id) = (self.node.homes.clone(), self.id.clone());
         Box::pin(async move {
             let news = async {
                 // This pause limits the probes that an agent can ask for.
@@ -197,7 +199,7 @@ impl Task {
             {
                 return Some(Err(why));
             }
-            let before = pid.and_then(delays);
+            let (before, began) = (pid.and_then(delays), std::time::Instant::now());
             let answer = match &beside {
                 Some(beside) => {
                     let running = Box::pin(beside.probe(&probe.command));
@@ -213,7 +215,8 @@ impl Task {
             });
             let state: RestState = rest.state();
             let was_held = state == RestState::Held || state == RestState::Working && is_excused;
-            let is_blameless = was_delayed || was_held && answer.is_err();
+            let was_frozen = || homes.serving.long_freezes.has_one_since(&id, began);
+            let is_blameless = was_delayed || answer.is_err() && (was_held || was_frozen());
             (!is_blameless).then_some(answer)
         })
     }

@@ -78,7 +78,7 @@ pub(crate) async fn until_lease_ends<T: Send + 'static>(
         let _ = lease.wait_for(Option::is_none).await;
     };
     tokio::select! {
-        done = tokio::task::spawn_blocking(work) => {
+        done = crate::homes::turns::apart(work) => {
             done.map_err(|e| refused(e.to_string(), Fault::Agent))
         }
         // Do not retry automatically, because every attempt that hangs occupies a thread.

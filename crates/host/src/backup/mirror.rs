@@ -87,11 +87,12 @@ fn update_alone(
         })?;
     }
     let skip = host.skipped(agent_runtime);
+    let watcher = homes.serving.watcher(agent);
     let mut source = Source::new(home.path(), &skip, home.owner());
     source.limits = host.pacing(agent).limits(None);
     // Updates are rare, so each one also looks for changes that caused no event.
     source.limits.sweep_rounds = Some(NonZeroUsize::MIN);
-    source.watcher = homes.serving.watcher.as_ref();
+    source.watcher = watcher.as_ref();
     source.reader = receiver.abilities();
     let standstill = Standstill::new(host, agent, Pacing::stopping(&source.limits));
     let freezer = resting.is_none().then_some(&standstill as &dyn Freezer);

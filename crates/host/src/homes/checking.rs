@@ -104,7 +104,7 @@ impl NodeHomes {
             return;
         }
         ahead.insert(agent.clone(), None);
-        let homes = self.clone();
+        let (homes, party) = (self.clone(), (agent.fleet.clone(), self.node));
         let check = move || {
             let mut known = homes.of(&agent).read_ahead(Pace::Full);
             // The arrival checks again, and reports an error.
@@ -112,9 +112,9 @@ impl NodeHomes {
             homes.results().ahead.insert(agent, Some((Instant::now(), known)));
         };
         let homes = self.clone();
-        fleet_runtime::spawn(
-            async move { homes.first_copies.run(std::future::pending(), check).await },
-        );
+        fleet_runtime::spawn(async move {
+            homes.first_copies.run(party, std::future::pending(), check).await
+        });
     }
 
     /// Reads the HOME of an agent that is placed here back. This blocks.

@@ -1,14 +1,21 @@
 //! Lists the earlier states on this node for the leader, and fetches those of other nodes.
+//!
+//! The states are fetched beside the updates of the copy, so that no acknowledgement waits for them.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{
+    collections::BTreeMap,
+    future::pending,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use fleet_home::HomeStore;
 use fleet_proto::{
     convert::host::agent_key,
     home::{KnownFiles, SyncStart, sync_request::Part},
-    host::{Histories, History, Point},
+    host::{EarlierStates, Histories, History, HomeSource, KeptCopy, Point},
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, NodeId};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -17,6 +24,9 @@ use crate::homes::{
     marks::{Mark, Marks},
     table::NodeHomes,
 };
+
+/// Pause after an earlier state could not be fetched.
+const FETCHING_RETRY: Duration = Duration::from_secs(15);
 
 /// The earlier states on this node, and the agents whose states are being deleted.
 pub(crate) struct KnownHistories(Mutex<Known>, Marks);
@@ -94,25 +104,89 @@ impl KnownHistories {
     }
 }
 
-impl NodeHomes {
-    /// Fetches the earlier state `point` of another node, unless this node has it. This blocks.
-    pub(super) fn fetch_point(
-        &self,
-        runtime: &Handle,
+/// Fetches the earlier states of one copy, until the copy is cancelled.
+pub(super) struct Fetching {
+    homes: Arc<NodeHomes>,
+    agent: AgentId,
+    order: KeptCopy,
+    cancelled: CancellationToken,
+    /// Locked while states are fetched. Has the time at which the last one could not be fetched.
+    failed: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+impl Fetching {
+    pub(super) fn new(
+        homes: &Arc<NodeHomes>,
+        agent: &AgentId,
+        order: &KeptCopy,
         cancelled: &CancellationToken,
-        remote: &Remote<'_>,
-        point: &Point,
-    ) -> Result<(), CopyError> {
-        let Some(mut receiver) = self.of(remote.agent).receive_point(point)? else { return Ok(()) };
-        let start: SyncStart = remote.start(0, receiver.abilities());
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            homes: homes.clone(),
+            agent: agent.clone(),
+            order: order.clone(),
+            cancelled: cancelled.clone(),
+            failed: Arc::default(),
+        })
+    }
+
+    /// Starts to fetch the `lacking` states. Returns whether states are on their way.
+    pub(super) fn start(self: &Arc<Self>, lacking: &[EarlierStates]) -> bool {
+        let Ok(mut failed) = self.failed.clone().try_lock_owned() else { return true };
+        let has_failed: bool = failed.is_some_and(|at| at.elapsed() < FETCHING_RETRY);
+        if has_failed || lacking.is_empty() || self.homes.room.refuses_states() {
+            return false;
+        }
+        let (fetching, lacking) = (self.clone(), lacking.to_vec());
+        fleet_runtime::spawn(async move { *failed = fetching.fetch_all(lacking).await });
+        true
+    }
+
+    /// Returns the time of the last failure, if there was one.
+    async fn fetch_all(self: Arc<Self>, lacking: Vec<EarlierStates>) -> Option<Instant> {
+        let mut failed: Option<Instant> = None;
+        for EarlierStates { source, points } in lacking {
+            let Some(source) = source else { continue };
+            for point in points {
+                let party = (self.agent.fleet.clone(), NodeId(source.node_id));
+                let (fetching, source, state) = (self.clone(), source.clone(), point.name.clone());
+                let fetch = move || fetching.fetch(&source, &point);
+                let in_turn = self.homes.first_copies.run(party, pending(), fetch);
+                match self.cancelled.run_until_cancelled(in_turn).await?? {
+                    Ok(()) => {}
+                    Err(CopyError::Cancelled) => return None,
+                    Err(error) if error.lacks_room() => {
+                        self.homes.room.findings().state_refused = Some(Instant::now());
+                        return failed;
+                    }
+                    Err(error) => {
+                        tracing::warn!(agent = %self.agent, state, %error, "an earlier state of a HOME is not fetched");
+                        failed = Some(Instant::now());
+                    }
+                }
+            }
+        }
+        failed
+    }
+
+    /// Fetches the earlier state `point` of another node, unless this node has it. This blocks.
+    fn fetch(&self, source: &HomeSource, point: &Point) -> Result<(), CopyError> {
+        let Self { homes, agent, order, cancelled, .. } = self;
+        let Some(mut receiver) = homes.of(agent).receive_point(point)? else { return Ok(()) };
+        let (uid, runtime) = (order.uid, order.runtime.as_str());
+        let remote =
+            Remote { agent, uid, runtime, source, point: &point.name, replaces_newer: false };
+        // The connection of first copies keeps the state's bytes out of the way of small updates.
+        let start = SyncStart { is_first: true, ..remote.start(0, receiver.abilities()) };
         let mut requests = vec![Part::Start(start)];
         receiver.known(&mut |known: KnownFiles| {
             requests.push(Part::Known(known));
             Ok(())
         })?;
-        self.sync(runtime, cancelled, remote, requests, |response| Ok(receiver.add(&response)?))?;
+        let take = |response| Ok(receiver.add(&response)?);
+        homes.sync(&Handle::current(), cancelled, &remote, requests, take)?;
         receiver.finish()?;
-        self.reread(remote.agent);
+        homes.reread(agent);
         Ok(())
     }
 }

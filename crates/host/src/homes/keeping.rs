@@ -16,7 +16,7 @@ use fleet_proto::{
     home::SyncEnd,
     host::{AgentKey, EarlierStates, HomeReport, KeptCopy},
 };
-use fleet_types::AgentId;
+use fleet_types::{AgentId, NodeId};
 use tokio::{
     runtime::Handle,
     sync::watch,
@@ -26,7 +26,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::homes::{
     copying::{CopyError, HOME_NOT_READ, Remote},
+    histories::Fetching,
     table::NodeHomes,
+    turns::Party,
 };
 
 /// Pause after an update that failed. It doubles up to the second value while updates fail after
@@ -39,11 +41,6 @@ const JOURNAL_WAIT: Duration = Duration::from_millis(200);
 const POINTS_PAUSE: Duration = Duration::from_secs(600);
 /// Longest time for which the first copy of a new agent waits for the agent's first start.
 const FIRST_START_MAX: Duration = Duration::from_secs(10);
-
-/// Time after which a keeper fetches no further earlier state before the next update of its copy.
-const FETCHING_MAX: Duration = Duration::from_secs(2);
-/// Pause after an earlier state could not be fetched.
-const FETCHING_RETRY: Duration = Duration::from_secs(15);
 
 /// Says whether a copy fits on the disk.
 #[derive(Default)]
@@ -140,8 +137,7 @@ struct Keeper {
     lacking: watch::Receiver<Vec<EarlierStates>>,
     asked: watch::Receiver<u64>,
     answered: watch::Sender<u64>,
-    /// Time at which the last earlier state could not be fetched.
-    fetching_failed: Option<Instant>,
+    fetching: Arc<Fetching>,
     points_updated: Option<Instant>,
     /// True if the last update has left changes in the journal.
     has_journal: bool,
@@ -210,7 +206,7 @@ impl NodeHomes {
                 lacking: lacking.subscribe(),
                 asked: asked.subscribe(),
                 answered: answering,
-                fetching_failed: None,
+                fetching: Fetching::new(self, &agent, &order, &cancelled),
                 points_updated: None,
                 has_journal: false,
                 retry: RETRY,
@@ -266,19 +262,13 @@ impl Keeper {
             && homes.copy(&self.agent).is_none();
         let mut next = if is_new { Next::Started } else { Next::After(Duration::ZERO) };
         while cancelled.run_until_cancelled(self.wait_unless_asked(next)).await.is_some() {
-            let mut asked = self.asked.clone();
-            let answered = *self.answered.borrow();
-            let awaited = async move {
-                // The wait fails if the copy is cancelled, and then the update ends at once.
-                let _ = asked.wait_for(|asked| *asked > answered).await;
-            };
             // Wait in turn, so that copying takes only a few threads and little of the disk.
             let turns = if homes.copy(&self.agent).is_some() {
                 &homes.updates
             } else {
                 &homes.first_copies
             };
-            let update = turns.run(awaited, move || {
+            let update = turns.run(self.party(), self.awaited(), move || {
                 let next = self.update();
                 (self, next)
             });
@@ -291,6 +281,20 @@ impl Keeper {
         }
     }
 
+    fn party(&self) -> Party {
+        let source = self.order.source.as_ref().map(|it| NodeId(it.node_id));
+        (self.agent.fleet.clone(), source.unwrap_or(self.homes.node))
+    }
+
+    /// Returns a future that ends once somebody waits for an update.
+    fn awaited(&self) -> impl Future<Output = ()> + use<> {
+        let (mut asked, answered) = (self.asked.clone(), *self.answered.borrow());
+        async move {
+            // The wait fails if the copy is cancelled, and then the update ends at once.
+            let _ = asked.wait_for(|asked| *asked > answered).await;
+        }
+    }
+
     /// Applies the journal, unless a further round is demanded soon. Returns false after a failure.
     async fn apply_unless_asked(&self) -> bool {
         let mut asked = self.asked.clone();
@@ -299,7 +303,7 @@ impl Keeper {
         }
         let store = self.homes.of(&self.agent);
         let apply = move || store.complete_copy().is_ok();
-        self.homes.updates.run(std::future::pending(), apply).await == Some(true)
+        self.homes.updates.run(self.party(), self.awaited(), apply).await == Some(true)
     }
 
     async fn wait_unless_asked(&mut self, next: Next) {
@@ -415,7 +419,7 @@ impl Keeper {
         let runtime: Handle = Handle::current();
         let end = self.homes.update_with(&runtime, &self.cancelled, &remote, is_asked, &answer)?;
         // New points wait for the fetched ones, because those may be recent enough.
-        let is_complete = self.fetch_lacking();
+        let is_complete: bool = !self.fetching.start(&self.lacking.borrow());
         // An empty HOME is not worth the first points.
         let is_due = self.points_updated.map_or(end.entries > 0, |at| at.elapsed() >= POINTS_PAUSE);
         if is_complete && is_due {
@@ -424,46 +428,6 @@ impl Keeper {
             self.points_updated = Some(Instant::now());
         }
         Ok(end)
-    }
-
-    /// Fetches earlier states from other nodes. Returns false if more of them follow after the next
-    /// update of the copy. This blocks.
-    fn fetch_lacking(&mut self) -> bool {
-        let has_failed = self.fetching_failed.is_some_and(|at| at.elapsed() < FETCHING_RETRY);
-        if has_failed || self.lacking.borrow().is_empty() || self.homes.room.refuses_states() {
-            return true;
-        }
-        let began = Instant::now();
-        let lacking = self.lacking.borrow().clone();
-        for EarlierStates { source, points } in &lacking {
-            let Some(source) = source else { continue };
-            for point in points {
-                if began.elapsed() >= FETCHING_MAX {
-                    return false;
-                }
-                let remote = Remote {
-                    agent: &self.agent,
-                    uid: self.order.uid,
-                    runtime: &self.order.runtime,
-                    source,
-                    point: &point.name,
-                    replaces_newer: false,
-                };
-                match self.homes.fetch_point(&Handle::current(), &self.cancelled, &remote, point) {
-                    Ok(()) => {}
-                    Err(CopyError::Cancelled) => return false,
-                    Err(error) if error.lacks_room() => {
-                        self.homes.room.findings().state_refused = Some(Instant::now());
-                        return true;
-                    }
-                    Err(error) => {
-                        tracing::warn!(agent = %self.agent, state = point.name, %error, "an earlier state of a HOME is not fetched");
-                        self.fetching_failed = Some(Instant::now());
-                    }
-                }
-            }
-        }
-        true
     }
 }
 

@@ -19,6 +19,7 @@
 //! `last_use.rs` remembers when each agent was last used. `checking.rs` reads files back.
 //! `numbers.rs` numbers the states of HOMEs, `untold.rs` stores acknowledgements that the log does
 //! not know of, and `abandoned.rs` examines the HOMEs that a failover has left here.
+//! `long_freezes.rs` remembers the agents that have stood still for long.
 //! `restored.rs` tells a bot that its HOME has gone back in time.
 
 mod abandoned;
@@ -31,6 +32,7 @@ mod fleet_purging;
 mod histories;
 pub(crate) mod keeping;
 mod last_use;
+pub(crate) mod long_freezes;
 pub(crate) mod marks;
 mod numbers;
 mod own_disk;
@@ -45,7 +47,7 @@ pub(crate) mod served;
 pub(crate) mod serving;
 mod starts;
 pub(crate) mod table;
-mod turns;
+pub(crate) mod turns;
 mod unchanged;
 mod untold;
 mod versions;

@@ -3,19 +3,14 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
-    time::Duration,
 };
 
 use fleet_client::Identity;
 use fleet_proto::home::{UpdateCopyRequest, home_copy_service_client::HomeCopyServiceClient};
 use fleet_types::NodeId;
-use tokio::time::timeout;
 use tonic::{Status, transport::Channel};
 
 use crate::homes::demands::Ask;
-
-/// Time after which a node repeats its call for a round.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connections to the API of other nodes, with their addresses.
 pub(super) struct Peers {
@@ -39,6 +34,10 @@ impl Peers {
     }
 
     /// Returns the function that asks a keeper for a round.
+    ///
+    /// The call has no timeout, because a repeat would demand a further round, and so a HOME whose
+    /// rounds take longer would never be confirmed. The call ends with its connection, or when the
+    /// leader names another keeper.
     pub(super) fn asking(self: Arc<Self>) -> Ask {
         Box::new(move |(node, address), (agent, generation), apply| {
             let channel: Result<Channel, Status> = self.channel(*node, address);
@@ -46,7 +45,7 @@ impl Peers {
                 UpdateCopyRequest { agent: agent.to_string(), generation: *generation, apply };
             Box::pin(async move {
                 let Ok(mut keeper) = channel.map(HomeCopyServiceClient::new) else { return false };
-                matches!(timeout(ROUND_TIMEOUT, keeper.update_copy(request)).await, Ok(Ok(_)))
+                keeper.update_copy(request).await.is_ok()
             })
         })
     }

@@ -10,12 +10,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, Index, Watcher, permission::Readers};
+use fleet_home::{Abilities, Index, Watcher, Watchers, permission::Readers};
 use fleet_types::{AgentId, NodeId, StateNumber};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::{
     homes::{
+        long_freezes::LongFreezes,
         quiet::Quiet,
         table::NodeHomes,
         turns::Turns,
@@ -24,9 +25,8 @@ use crate::{
     node::FULL_PASS_PAUSE,
 };
 
-/// HOMEs that are read at the same time, and long rounds besides them.
-const ROUNDS_MAX: usize = 2;
-const LONG_ROUNDS_MAX: usize = 6;
+/// Common turns for the rounds that read HOMEs, and as many for first rounds.
+const ROUNDS_MAX: usize = 6;
 /// Time after which an index is forgotten whose reader does not come back.
 const INDEX_KEPT: Duration = Duration::from_secs(600);
 /// Bytes that this node sends a second for copies, so that agents keep most of the network.
@@ -105,7 +105,8 @@ pub(crate) struct Serving {
     /// The copies on other nodes, each with the time of its last use.
     indexes: Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>,
     /// None if the kernel reports no changes, so that each round walks through its HOME.
-    pub(crate) watcher: Option<Watcher>,
+    watchers: Option<Arc<Watchers>>,
+    pub(crate) long_freezes: LongFreezes,
     pub(super) written: Arc<WrittenHomes>,
     /// Key with which this node checks permissions; empty until the leader has sent it.
     pub(crate) key: Mutex<Vec<u8>>,
@@ -125,22 +126,28 @@ pub(crate) struct Serving {
 impl Serving {
     /// Starts to listen for changes in HOMEs.
     pub(crate) fn start() -> Self {
-        let watcher = Watcher::start().inspect_err(|error| {
+        let watchers = Watchers::start().inspect_err(|error| {
             tracing::warn!(%error, "inotify is not available, so copies of large HOMEs are costly");
         });
         Self {
             indexes: Mutex::default(),
-            watcher: watcher.ok(),
+            watchers: watchers.ok(),
+            long_freezes: LongFreezes::default(),
             written: Arc::default(),
             key: Mutex::default(),
             readers: Readers::default(),
             downloads: Mutex::default(),
             serial: AtomicU64::new(0),
-            rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
-            first_rounds: Turns::new(ROUNDS_MAX, LONG_ROUNDS_MAX),
+            rounds: Turns::new(ROUNDS_MAX),
+            first_rounds: Turns::new(ROUNDS_MAX),
             reading: Mutex::default(),
             busy_until: Mutex::new(Instant::now()),
         }
+    }
+
+    /// Returns the watcher for the HOME of an agent.
+    pub(crate) fn watcher(&self, agent: &AgentId) -> Option<Watcher> {
+        self.watchers.as_ref().map(|it| it.of(&agent.fleet))
     }
 
     /// Returns the serial number of a new round. Call this only after [`Serving::alone`], so that

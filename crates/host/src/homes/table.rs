@@ -24,9 +24,8 @@ use crate::homes::{
     room::NodeRoom, serving::Serving, starts::Starts, turns::Turns, untold::UntoldFile,
 };
 
-/// Copies that this node updates at the same time, and long updates besides them.
-const UPDATES_MAX: usize = 4;
-const LONG_UPDATES_MAX: usize = 12;
+/// Common turns for the updates of copies, and as many for first copies.
+const UPDATES_MAX: usize = 8;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
 
@@ -64,9 +63,10 @@ pub(crate) struct NodeHomes {
     /// The agents whose lost messages may be here; none until the leader has named them.
     with_losses: Mutex<Option<BTreeSet<AgentId>>>,
     pub(super) checks: Checks,
-    /// First copies have connections and turns of their own, so that small updates overtake them.
+    /// First copies and earlier states have connections and turns of their own, so that small
+    /// updates overtake them.
     pub(super) peers_of_first_copies: Peers,
-    pub(super) first_copies: Turns,
+    pub(crate) first_copies: Turns,
     /// Pause between two readings of all files.
     pub(crate) check_pause: Duration,
     /// Agents whose HOMEs an operator is replacing.
@@ -160,7 +160,7 @@ impl NodeHomes {
             with_losses: Mutex::default(),
             checks: Checks::new(data_dir.join("disk-damage")),
             peers_of_first_copies: Peers::new(identity),
-            first_copies: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
+            first_copies: Turns::new(UPDATES_MAX),
             check_pause,
             replacing: Mutex::default(),
             histories: KnownHistories::default(),
@@ -176,7 +176,7 @@ impl NodeHomes {
             kept: KeptCopies::default(),
             serving: Serving::start(),
             resting: RestingCopies::default(),
-            updates: Turns::new(UPDATES_MAX, LONG_UPDATES_MAX),
+            updates: Turns::new(UPDATES_MAX),
             pause,
             room: NodeRoom::default(),
             starting: Marks::default(),
@@ -369,6 +369,7 @@ impl NodeHomes {
                     generation,
                     foreign_uid: origin.foreign_uid,
                     is_damaged: self.is_home_damaged(agent),
+                    slowness: self.serving.long_freezes.slowness(agent),
                     is_written: self.last_uses.is_writing(uid),
                     used_at_ms: self.last_uses.of(uid).unwrap_or(0),
                     uncopied_answers: self.demands.exceptions(&(agent.clone(), generation)),

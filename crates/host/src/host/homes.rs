@@ -1,6 +1,7 @@
 //! Tells the copying of HOMEs about the agents on this node.
 
 use std::{
+    future::pending,
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -191,6 +192,11 @@ impl Host {
         skip.unwrap_or_default()
     }
 
+    fn is_current(&self, agent: &AgentId, assignment: &Assignment) -> bool {
+        let state = self.state.lock().expect("no holder panics");
+        state.assignments.agents.get(agent).is_some_and(|it| it.revision == assignment.revision)
+    }
+
     /// Prepares the HOME of a stopped agent that came here, because its previous node may be
     /// switched off before the agent starts, and because keepers copy only a prepared HOME.
     pub(super) fn bring_home(&self, assignment: &Assignment) {
@@ -205,22 +211,23 @@ impl Host {
         let host = self.clone();
         let assignment = assignment.clone();
         fleet_runtime::spawn(async move {
-            let is_current = || {
-                let state = host.state.lock().expect("no holder panics");
-                let current = state.assignments.agents.get(&id);
-                current.is_some_and(|current| current.revision == assignment.revision)
-            };
             host.shared.start_queue.yield_to_urgent_starts().await;
-            while is_current() {
-                let (homes, agent, assigned) =
-                    (host.homes().clone(), id.clone(), assignment.clone());
+            let source = assignment.home_source.as_ref().map(|it| NodeId(it.node_id));
+            let party = (id.fleet.clone(), source.unwrap_or(host.homes().node));
+            while host.is_current(&id, &assignment) {
+                let (own, agent, assigned) = (host.clone(), id.clone(), assignment.clone());
                 let runtime = Handle::current();
                 let arrive = move || {
+                    // The agent may have started or left during the wait for a turn.
+                    if !own.is_current(&agent, &assigned) {
+                        return Ok(());
+                    }
+                    let homes: &NodeHomes = own.homes();
                     homes.arrive(&agent, &assigned, &runtime, &CancellationToken::new())?;
                     homes.note_start(&agent, &assigned)
                 };
-                match tokio::task::spawn_blocking(arrive).await {
-                    Ok(Err(refusal)) => {
+                match host.homes().first_copies.run(party.clone(), pending(), arrive).await {
+                    Some(Err(refusal)) => {
                         tracing::warn!(agent = %id, why = refusal.why, "a HOME is not here yet");
                         tokio::time::sleep(BRING_PAUSE).await;
                     }

@@ -24,6 +24,7 @@ use crate::{
         copying::{CopyError, Remote},
         restored::mark_restored,
         table::{NodeHomes, Replacing},
+        turns::apart,
     },
     host::Host,
 };
@@ -97,11 +98,11 @@ impl Read for Archive {
     }
 }
 
-/// Runs `act` on a thread that may block.
+/// Runs `act` on a thread that may block, and may wait for another node.
 pub(super) async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
-    let done = tokio::task::spawn_blocking(act).await;
+    let done = apart(act).await;
     done.map_err(|_| Status::unavailable("the node is stopping"))?
 }
 
@@ -211,7 +212,7 @@ impl Host {
         let (agent, homes) = (agent_of(request.agent)?, self.homes().clone());
         let state = if request.point.is_empty() { "home".to_owned() } else { request.point };
         let (stream, parts) = mpsc::channel(PARTS_WAITING);
-        tokio::task::spawn_blocking(move || {
+        apart(move || {
             let export = || -> Result<(), Status> {
                 let open = homes.of(&agent).open(&state).map_err(|error| refused(&error))?;
                 let (uid, skip) = (open.owner(), Skip::default());

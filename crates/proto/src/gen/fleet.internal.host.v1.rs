@@ -1588,6 +1588,10 @@ pub struct HomeReport {
     /// The last round of that epoch which this state has.
     #[prost(uint64, tag = "1304")]
     pub acknowledged_round: u64,
+    /// Reason why acknowledgements have lately waited long for the reading of this HOME, in words.
+    /// Empty if they have not.
+    #[prost(string, tag = "1400")]
+    pub slowness: ::prost::alloc::string::String,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";

@@ -44,6 +44,7 @@ use fleet_core::{
     Agent, NodeStatus, State,
     scheduler::homes::{Homes, KnownHome},
 };
+use fleet_home::SourceError;
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
@@ -109,6 +110,10 @@ pub struct Lagging {
     pub behind: Vec<AgentId>,
     /// Agents without a copy.
     pub without: Vec<AgentId>,
+    /// Agents whose HOMEs no keeper could copy, with the reasons. The other lists lack them.
+    pub uncopyable: BTreeMap<AgentId, String>,
+    /// Agents whose answers wait long for the reading of their HOMEs, with the reasons.
+    pub slow: BTreeMap<AgentId, String>,
 }
 
 /// The last report of a host.
@@ -459,12 +464,22 @@ impl Copies {
     /// Describes agents whose HOMEs have no current copy.
     pub fn lagging(&self, state: &State) -> Lagging {
         let mut newest: BTreeMap<&AgentId, (u64, u64)> = BTreeMap::new();
+        let mut busy: BTreeMap<&AgentId, &str> = BTreeMap::new();
+        let mut lagging = Lagging::default();
         let inner = self.inner();
         for reported in inner.hosts.values() {
             let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
             for (agent, reports) in &reported.homes {
                 let uid = || state.agent(agent).map(|agent| agent.uid);
+                for home in reports.iter().filter(|it| !it.slowness.is_empty()) {
+                    lagging.slow.extend(uid().map(|_| (agent.clone(), home.slowness.clone())));
+                }
                 for copy in reports.iter().filter(|it| it.is_copy && Some(it.uid) == uid()) {
+                    if SourceError::exceeds_limit(&copy.problem) {
+                        lagging.uncopyable.insert(agent.clone(), copy.problem.clone());
+                    } else if SourceError::ends_with_stop(&copy.problem) {
+                        busy.insert(agent, &copy.problem);
+                    }
                     let age_ms = copy.age_ms.saturating_add(passed);
                     let known = newest.entry(agent).or_insert((copy.generation, age_ms));
                     if (copy.generation, u64::MAX - age_ms) > (known.0, u64::MAX - known.1) {
@@ -479,7 +494,6 @@ impl Copies {
             !inner.hosts.contains_key(&node.id)
                 && inner.awaited.get(&node.id).is_none_or(|since| since.elapsed() < UNHEARD_MAX)
         };
-        let mut lagging = Lagging::default();
         if nodes.clone().count() < 2 || nodes.clone().any(may_report_soon) {
             return lagging;
         }
@@ -488,13 +502,16 @@ impl Copies {
             if settled.is_none() || source(state, agent).is_none() {
                 continue;
             }
-            match newest.get(&agent.id) {
-                Some((generation, age_ms)) if *generation == agent.generation.0 => {
-                    if *age_ms > BEHIND_MS {
-                        lagging.behind.push(agent.id.clone());
-                    }
-                }
-                _ => lagging.without.push(agent.id.clone()),
+            let copy = newest.get(&agent.id).filter(|it| it.0 == agent.generation.0);
+            let is_recent: bool = copy.is_some_and(|(_, age_ms)| *age_ms <= BEHIND_MS);
+            if is_recent || lagging.uncopyable.contains_key(&agent.id) {
+                continue;
+            }
+            // A busy HOME fails now and then, so its failure counts only once the copy lags.
+            match (busy.get(&agent.id), copy) {
+                (Some(why), _) => drop(lagging.uncopyable.insert(agent.id.clone(), (*why).into())),
+                (None, Some(_)) => lagging.behind.push(agent.id.clone()),
+                (None, None) => lagging.without.push(agent.id.clone()),
             }
         }
         lagging

@@ -91,17 +91,21 @@ impl Inner {
             .get(&agent.placement.as_ref()?.node)
             .filter(|it| it.at.elapsed() < RECENT)?;
         let is_late = home.homes.get(&agent.id)?.iter().any(has_late_answers);
+        let is_slow = home.homes.get(&agent.id)?.iter().any(|it| !it.slowness.is_empty());
         let host = self.hosts.get(&keeper);
         let copy = host.and_then(|it| it.homes.get(&agent.id)?.iter().find(|it| it.is_copy));
         let Some((host, copy)) = host.zip(copy) else { return Some(SLOW_MAX) };
         let is_complete = copy.generation == agent.generation.0;
         let is_old = u128::from(copy.age_ms) + host.at.elapsed().as_millis() > BEHIND_MS.into();
         match copy.problem.as_str() {
+            // The agent's node would have to read the same files for each other keeper.
+            "" if is_slow => None,
             "" if is_complete && is_late => Some(SLOW_MAX / 2),
             "" => (is_old || !is_complete || self.held(agent).is_some())
                 .then(|| self.time_for_copy(&agent.id)),
-            // A busy agent would outrun each keeper, and `room.rs` replaces a full one.
+            // A busy or huge HOME would defeat each keeper, and `room.rs` replaces a full one.
             why if SourceError::ends_with_stop(why)
+                || SourceError::exceeds_limit(why)
                 || self.rooms.has_refused(keeper, &agent.id) =>
             {
                 None
