@@ -30,7 +30,7 @@ fleets:
           # Each guest has a separate conversation, and neither commands nor a shell.
           audience: everyone
           apology: Sorry, I cannot answer right now. Please call the café.
-          # A later `apply` keeps what the owner has written.
+          # A later `apply` keeps what the owner has written, even if you change these keys.
           leave_to_owner: [persona, apology, audience]
           channels:
             whatsapp: {}

@@ -43,7 +43,9 @@ fn slow_a_fleet_made_anew_goes_on_with_its_homes() {
     (1..=3).for_each(|host| cluster.start(host));
     cluster.wait_active(3);
 
-    cluster.ok(&["fleet", "create", "f"]);
+    let refused = cluster.cli(&["fleet", "create", "f"]);
+    assert!(refused.code == 5 && refused.err.contains("FLEET_HAS_REMAINS"), "{refused:?}");
+    cluster.ok(&["fleet", "create", "f", "--adopt"]);
     homes.sort();
     for (name, node) in &homes {
         assert_eq!(make(&cluster, name), (*node, "still logged in".to_owned()), "{name}");

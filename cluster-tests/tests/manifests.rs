@@ -158,10 +158,20 @@ fn many_agents_are_deleted_when_it_is_meant() {
     let some = format!("fleets:\n  f:\n    agents:\n      a7: {SLEEPS}\n");
     let deleted = delete(&["--with-agents", "1"], &some);
     assert!(deleted.code == 0 && deleted.err.contains("59 agents that"), "{deleted:?}");
-    let deleted = cluster.cli(&["fleet", "delete", "f", "--with-agents", "59"]);
+    let first = cluster.json(&["fleet", "get", "f"])["fleet"]["uniqueId"].take();
+    let own = ["fleet", "delete", "f", "--with-agents", "59", "--if-id", first.as_str().unwrap()];
+    let deleted = cluster.cli(&own);
     assert_eq!(deleted.code, 0, "{deleted:?}");
     assert_eq!(fleets(&cluster), ["empty"]);
-    assert_eq!(run(&cluster, "apply", &manifest).code, 0);
+    let refused = run(&cluster, "apply", &manifest);
+    assert!(refused.code == 5 && refused.err.contains("FLEET_HAS_REMAINS"), "{refused:?}");
+    let adopted = cluster.cli_with(&["apply", "-f", "-", "--adopt"], &manifest);
+    assert_eq!(adopted.code, 0, "{adopted:?}");
+    let refused = cluster.cli_with(&["apply", "-f", "-", "--if-absent"], &manifest);
+    assert!(refused.code == 5 && refused.err.contains("FLEET_EXISTS"), "{refused:?}");
+    let late = ["fleet", "delete", "f", "--with-agents", "60", "--if-id", first.as_str().unwrap()];
+    let refused = cluster.cli(&late);
+    assert!(refused.code == 5 && refused.err.contains("ID_MISMATCH"), "{refused:?}");
     let deleted = delete(&["--yes"], &manifest);
     assert_eq!(deleted.code, 0, "{deleted:?}");
     assert_eq!(fleets(&cluster), Vec::<String>::new());
@@ -180,6 +190,7 @@ fn a_change_between_rehearsal_and_making_leaves_nothing_half_made() {
             fleet_id: name.into(),
             fleet: is_new.then(Fleet::default),
             requests: vec![agent.clone()],
+            adopt: false,
         };
         let call = |fleets: &[PlannedFleet], id: &str| CreateFleetsAndAgentsRequest {
             fleets: fleets.to_vec(),

@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, ops::Bound};
 use fleet_control::{auth::caller::Caller, proposer::is_by_admin};
 use fleet_core::{
     CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
-    commands::{PurgeFleet, check_authority, check_not_purging},
+    commands::{PurgeFleet, check_authority, check_no_remains, check_not_purging},
     model::{Models, NodeStatus, Shared},
+    rules::RULES_OF_LIVES,
 };
 use fleet_proto::{
     convert::{
@@ -110,15 +111,20 @@ fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), 
             secrets,
             shared,
             models,
+            adopts: false,
         },
         defaults,
     ))
 }
 
-/// Refuses an operation that a purge or the caller's role forbids, so that a dry run shows that.
+/// Refuses an operation that a purge, the caller's role or remains forbid, so that a dry run shows
+/// that.
 pub(super) fn check_allowed(state: &State, operation: &Operation) -> Result<(), Rejection> {
     check_not_purging(state, operation)?;
-    if is_by_admin() { Ok(()) } else { check_authority(state, operation) }
+    if !is_by_admin() {
+        check_authority(state, operation)?;
+    }
+    if state.rules() >= RULES_OF_LIVES { check_no_remains(state, operation) } else { Ok(()) }
 }
 
 /// Returns the grants and the secrets that are tied to the name of a fleet.
@@ -126,6 +132,7 @@ fn remains(state: &State, fleet: &FleetName) -> DeleteFleetResponse {
     DeleteFleetResponse {
         grant_ids: state.grants_for(fleet).map(|it| it.name.to_string()).collect(),
         secret_ids: state.fleet_secrets(fleet).map(|it| it.name.to_string()).collect(),
+        ended_grant_ids: Vec::new(),
     }
 }
 
@@ -169,6 +176,12 @@ impl Api {
         Ok((create, defaults))
     }
 
+    /// Returns a creation that adopts the remains of its name, if the caller asks for that.
+    pub(super) fn adopting(&self, create: CreateFleet, adopt: bool) -> CreateFleet {
+        // Older rules always adopt, and cannot read the wish.
+        CreateFleet { adopts: adopt && self.raft.rules() >= RULES_OF_LIVES, ..create }
+    }
+
     pub(super) async fn fleet(&self, name: FleetName) -> Result<Fleet, Status> {
         let found = self
             .read(|state| state.fleets().get(&name).map(|fleet| convert::fleet(state, fleet)))
@@ -191,9 +204,17 @@ impl FleetService for Api {
         let bundles = self.receive_files(&name, Some(&mut fleet), Vec::new())?;
         let (create, _) = self.creation(name.clone(), fleet)?;
         self.store_bundles(bundles).await?;
-        let operation = Operation::CreateFleet(create);
+        let operation = Operation::CreateFleet(self.adopting(create, request.adopt));
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(CreateFleetResponse { fleet: Some(self.fleet(name).await?) }))
+        let key = crate::idempotency(&request.request_id, &request)?;
+        let made = |state: &State| {
+            let fleet = state.fleets().get(&name);
+            let own = fleet.filter(|it| crate::is_made_by(state, key.as_ref(), it.created))?;
+            Some(convert::fleet(state, own))
+        };
+        let fleet: Option<Fleet> = self.read(made).await?;
+        let fleet = fleet.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))?;
+        Ok(Response::new(CreateFleetResponse { fleet: Some(fleet) }))
     }
 
     async fn get_fleet(
@@ -204,6 +225,11 @@ impl FleetService for Api {
         let describe = |state: &State| {
             state.fleets().get(&name).map(|fleet| GetFleetResponse {
                 fleet: Some(convert::fleet(state, fleet)),
+                suspend_time: state.suspension(&name).map(|it| convert::timestamp(it.since)),
+                suspend_message: state
+                    .suspension(&name)
+                    .map(|it| it.message.clone())
+                    .unwrap_or_default(),
                 bounds_used: bounds::used(state, fleet),
                 route_health: route_problems::health(state, &self.meters, &self.links, fleet),
             })
@@ -227,11 +253,12 @@ impl FleetService for Api {
         let caller = Caller::of(&request)?;
 
         let request = request.into_inner();
+        let labels = convert::parse_labels("labels", request.labels)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_fleet("page_token", name))?;
         self.read(|state| {
             let fleets = state.fleets().range((start, Bound::Unbounded));
-            let fleets = fleets.filter(|(name, _)| caller.sees(name));
+            let fleets = fleets.filter(|(name, it)| caller.sees(name) && it.labels.have(&labels));
             page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
         })
         .await?;
@@ -246,8 +273,15 @@ impl FleetService for Api {
         let request = request.into_inner();
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::DeleteFleet(DeleteFleet { fleet: fleet.clone() });
+        let mut ended = self.read_to_commit(|state| remains(state, &fleet)).await?.grant_ids;
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(self.raft.read(|state| remains(state, &fleet))))
+        let left: DeleteFleetResponse = self.raft.read(|state| {
+            // After a repeated request, the name may be that of a successor.
+            let is_free: bool = !state.fleets().contains_key(&fleet);
+            ended.retain(|name| state.grants_for(&fleet).all(|it| it.name.as_str() != name));
+            if is_free { remains(state, &fleet) } else { DeleteFleetResponse::default() }
+        });
+        Ok(Response::new(DeleteFleetResponse { ended_grant_ids: ended, ..left }))
     }
 
     async fn purge_fleet(
@@ -262,7 +296,7 @@ impl FleetService for Api {
             let purge: PurgeFleet = PurgeFleet { fleet: fleet.clone(), agents: request.agents };
             self.change(&request.request_id, &request, Operation::PurgeFleet(purge)).await?;
         }
-        let DeleteFleetResponse { grant_ids, secret_ids } = ended;
+        let DeleteFleetResponse { grant_ids, secret_ids, .. } = ended;
         let progress: PurgeFleetResponse = self.read(|it| self.purge_progress(it, &fleet)).await?;
         Ok(Response::new(PurgeFleetResponse { grant_ids, secret_ids, ..progress }))
     }

@@ -53,6 +53,7 @@ fn show(grant: &Grant) -> v1::Grant {
         login_email,
         login_group,
         name: format!("grants/{}", grant.name),
+        unique_id: grant.unique_id().to_string(),
         role: show_role(grant.role),
         may: grant.may.iter().map(|right| right.as_str().into()).collect(),
         invitation_expire_time: grant.invited_until().map(timestamp),
@@ -149,8 +150,9 @@ fn parse(
         fleets: parse_fleets(&request.fleet_ids, role)?,
         expires: None,
         created: Timestamp(0),
+        space: None,
     };
-    Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)? })
+    Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)?, renews: request.renew })
 }
 
 /// Returns the ways that remain open to root on a worker, in words.

@@ -76,7 +76,7 @@ use fleet_proto::{
     v1::{self, manifest_service_server::ManifestServiceServer},
 };
 use fleet_raft::{Node, ReadError};
-use fleet_types::{Revision, limits};
+use fleet_types::{Revision, Timestamp, limits};
 use prost::Name;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -146,6 +146,15 @@ fn fingerprint<T: Name>(content: &T) -> u64 {
     let hash = hash.finalize();
     let (first, _) = hash.split_at(8);
     u64::from_be_bytes(first.try_into().expect("8 bytes"))
+}
+
+/// Returns false if a record with this time of creation is not the one that a request has created.
+///
+/// A repeated creation must not return the successor, because its caller would take the successor's
+/// id for its own.
+fn is_made_by(state: &State, request: Option<&Idempotency>, created: Timestamp) -> bool {
+    let known = request.and_then(|it| state.requests().get(&it.id));
+    known.is_none_or(|it| it.at == created || it.at == Timestamp(0))
 }
 
 impl Api {

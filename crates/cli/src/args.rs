@@ -53,6 +53,9 @@ pub struct Global {
         value_name = "TIME"
     )]
     pub connect_timeout: u64,
+    /// Act only on the fleet, agent or grant with this unique id, and not on its successor
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "ID")]
+    pub if_id: Vec<String>,
 }
 
 /// Formats of results.

@@ -152,7 +152,11 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
             | Command::Export(_)
     );
     let kills = may_stop_agents(&args.command).then(|| KillWatch::begin(&global)).flatten();
-    let result = Box::pin(carry_out(args)).await;
+    let ids: Vec<String> = global.if_id.clone();
+    if !ids.is_empty() {
+        fleet_manifest::older_leader::require_for(&client::client(&global)?, "--if-id").await?;
+    }
+    let result = fleet_client::IF_IDS.scope(ids, Box::pin(carry_out(args))).await;
     if let Some(kills) = kills {
         Box::pin(kills.warn()).await;
     }

@@ -86,7 +86,12 @@ impl Bearer {
 /// The header with the revision against which a step of an apply was planned.
 pub const PLANNED_AT_HEADER: &str = "fleet-planned-at";
 
+/// The header with the unique ids of the fleets, agents and grants that a call is meant for.
+pub const IF_ID_HEADER: &str = "fleet-if-id";
+
 tokio::task_local! {
+    /// The values of [`IF_ID_HEADER`] for all calls of a task.
+    pub static IF_IDS: Vec<String>;
     /// The value of [`PLANNED_AT_HEADER`] for all calls of a task, so that no step can lack it.
     pub static PLANNED_AT: Option<u64>;
 }
@@ -98,6 +103,10 @@ impl Interceptor for Bearer {
         }
         if let Ok(Some(revision)) = PLANNED_AT.try_with(|it| *it) {
             request.metadata_mut().insert(PLANNED_AT_HEADER, revision.into());
+        }
+        for id in IF_IDS.try_with(Clone::clone).unwrap_or_default() {
+            let invalid = |_| Status::invalid_argument(format!("{IF_ID_HEADER} must be ASCII"));
+            request.metadata_mut().append(IF_ID_HEADER, id.parse().map_err(invalid)?);
         }
         Ok(request)
     }

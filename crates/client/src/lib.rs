@@ -48,7 +48,8 @@ pub use channel::{
 };
 pub use context::{Context, ContextError};
 pub use grant::{
-    Bearer, GrantToken, InvalidGrantToken, Link, PLANNED_AT, PLANNED_AT_HEADER, with_token,
+    Bearer, GrantToken, IF_ID_HEADER, IF_IDS, InvalidGrantToken, Link, PLANNED_AT,
+    PLANNED_AT_HEADER, with_token,
 };
 pub use identity::{Identity, OwnNode};
 pub use join::{JoinError, check_join, join};

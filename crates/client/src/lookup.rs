@@ -94,7 +94,7 @@ pub async fn list_fleets(client: &Client) -> Result<ListFleetsResponse, Status> 
     let mut all = ListFleetsResponse::default();
     loop {
         let page_token = all.next_page_token.clone();
-        let request = ListFleetsRequest { page_token, page_size: 0 };
+        let request = ListFleetsRequest { page_token, page_size: 0, ..Default::default() };
         let page = call!(client, FleetServiceClient::list_fleets, request).await?;
         all.fleets.extend(page.fleets);
         all.next_page_token = page.next_page_token;

@@ -17,7 +17,8 @@ use std::{
 
 use fleet_core::{
     Command, Operation, Outcome, Rejection, Request,
-    model::AuditNote,
+    model::{AuditNote, UniqueId},
+    rules::RULES_OF_LIVES,
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_raft::{Node, ProposeError};
@@ -61,6 +62,8 @@ tokio::task_local! {
     pub(crate) static BY_ADMIN: bool;
     /// The revision against which the call that this task answers was planned.
     pub(crate) static PLANNED_AT: Option<Revision>;
+    /// The unique ids that the call which this task answers has stated.
+    pub(crate) static STATED_IDS: Vec<UniqueId>;
     /// The fleet whose grant or agent has made the call that this task answers.
     pub(crate) static OF_FLEET: Option<fleet_types::FleetName>;
 }
@@ -68,6 +71,11 @@ tokio::task_local! {
 /// Returns whether this task answers the call of an admin.
 pub fn is_by_admin() -> bool {
     BY_ADMIN.try_with(|it| *it).unwrap_or(false)
+}
+
+/// Returns the unique ids that the call which this task answers has stated.
+pub fn stated_ids() -> Vec<UniqueId> {
+    STATED_IDS.try_with(Clone::clone).unwrap_or_default()
 }
 
 /// A log entry that is being built.
@@ -93,6 +101,7 @@ struct Job {
     audit: Option<Box<AuditNote>>,
     by_admin: bool,
     planned_at: Option<Revision>,
+    if_ids: Vec<UniqueId>,
     /// Counts the command against the share of its fleet, also after its caller has hung up.
     _place: Option<Place>,
 }
@@ -177,8 +186,20 @@ impl Proposer {
             fleet.map(|it| self.places.take(Some(&it)).ok_or_else(overloaded)).transpose()?;
         let by_admin = is_by_admin();
         let planned_at = PLANNED_AT.try_with(|it| *it).ok().flatten();
-        let job =
-            Job { term, request, bytes, build, reply, audit, by_admin, planned_at, _place: place };
+        let if_ids: Vec<UniqueId> = stated_ids();
+        let bytes: usize = bytes + if_ids.len() * SMALL;
+        let job = Job {
+            term,
+            request,
+            bytes,
+            build,
+            reply,
+            audit,
+            by_admin,
+            planned_at,
+            if_ids,
+            _place: place,
+        };
         self.jobs.try_send(job).map_err(|_| overloaded())?;
         let answer = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
             let why = format!("no majority of the voters stored the command within {PATIENCE:?}");
@@ -268,8 +289,9 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                     let _ = job.reply.send(Err(not_leader(raft.leader())));
                     continue;
                 }
+                let knows_ids: bool = job.if_ids.is_empty() || rules >= RULES_OF_LIVES;
                 let built = match (job.build)(&mut draft) {
-                    Ok(operation) if operation.min_rules() <= rules => Ok(operation),
+                    Ok(operation) if knows_ids && operation.min_rules() <= rules => Ok(operation),
                     Ok(_) => Err(voter_too_old()),
                     Err(rejection) => Err(from_rejection_in(state, &rejection)),
                 };
@@ -284,6 +306,7 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                             audit: job.audit,
                             by_admin: job.by_admin,
                             planned_at: job.planned_at,
+                            if_ids: job.if_ids,
                         });
                     }
                     Err(refusal) => {

@@ -49,6 +49,7 @@ pub fn state() -> State {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         apply(&mut state, index, &command).expect("an outcome");
     }

@@ -282,6 +282,8 @@ pub enum Rejection {
     Task(TaskRejection),
     /// The bounds or the purge of a fleet forbid the command.
     Fleet(FleetName, FleetRejection),
+    /// The command states this id, whose fleet, agent or grant is gone.
+    IdMismatch(crate::model::UniqueId),
 }
 
 impl Rejection {
@@ -352,6 +354,7 @@ impl Rejection {
             | R::NodeNumberTaken(_) => Kind::Aborted,
             R::Task(refusal) => refusal.code().0,
             R::Fleet(_, refusal) => refusal.code().0,
+            R::IdMismatch(_) => Kind::FailedPrecondition,
             R::TokenUnknown | R::TokenExpired | R::TokenUsedUp => Kind::PermissionDenied,
         }
     }
@@ -410,6 +413,7 @@ impl Rejection {
             R::SecretChanged { .. } => "SECRET_CHANGED",
             R::Task(refusal) => refusal.code().1,
             R::Fleet(_, refusal) => refusal.code().1,
+            R::IdMismatch(_) => "ID_MISMATCH",
             R::NoAgents => "NO_AGENTS",
             R::AgentExists(_) => "AGENT_EXISTS",
             R::AgentNamedTwice(_) => "AGENT_NAMED_TWICE",
@@ -482,6 +486,7 @@ impl Rejection {
             }
             R::Task(refusal) => refusal.subject(),
             R::Fleet(fleet, _) => fleet.to_string(),
+            R::IdMismatch(id) => id.to_string(),
             R::BlockSize(size) => size.to_string(),
             R::Limits(limit) => limit.what.to_string(),
             R::LimitReached { what, .. } => (*what).to_string(),
@@ -767,6 +772,11 @@ impl fmt::Display for Rejection {
             ),
             R::Task(refusal) => refusal.fmt(f),
             R::Fleet(fleet, refusal) => f.write_str(&refusal.message(fleet)),
+            R::IdMismatch(id) => write!(
+                f,
+                "{id} does not exist any more, so the call has changed nothing; its name may \
+                 belong to somebody else now"
+            ),
             R::Limits(limit) => write!(f, "{limit}"),
             R::BlockSize(size) => write!(
                 f,

@@ -154,6 +154,10 @@ pub const RULES_OF_KEPT_WEBHOOKS: u32 = 14;
 /// First version that stores the rule `loose`, and whether the copy of a failover was whole.
 pub const RULES_OF_HELD_ANSWERS: u32 = 14;
 
+/// First version in which a name passes nothing on to its next fleet or grant, and in which a
+/// command can state unique ids.
+pub const RULES_OF_LIVES: u32 = 14;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

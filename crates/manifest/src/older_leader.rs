@@ -1,4 +1,4 @@
-//! Refuses a leader of the last release, if that leader would silently drop a key of a fleet.
+//! Refuses a leader of the last release, if that leader would silently drop a key or an option.
 
 use fleet_client::{Client, call};
 use fleet_core::rules::RULES_OF_SETTINGS_AS_KEYS;
@@ -15,6 +15,11 @@ fn new_key(fleet: &Fleet) -> Option<&'static str> {
 /// Fails unless the leader knows all keys of these fleets.
 pub async fn require(client: &Client, fleets: &[&Fleet]) -> Result<(), Status> {
     let Some(key) = fleets.iter().copied().find_map(new_key) else { return Ok(()) };
+    require_for(client, key).await
+}
+
+/// Fails if the leader is of the last release, which lacks this key or option.
+pub async fn require_for(client: &Client, key: &str) -> Result<(), Status> {
     let request = GetCallerRequest {};
     let caller = call!(client, GrantServiceClient::get_caller, request).await?;
     if caller.leader_rules >= RULES_OF_SETTINGS_AS_KEYS {

@@ -196,6 +196,7 @@ mod tests {
             fleet_id: id.into(),
             fleet: None,
             requests: vec![create.clone()],
+            adopt: false,
         };
         let request = v1::CreateFleetsAndAgentsRequest {
             fleets: vec![planned("f"), planned("g")],

@@ -25,6 +25,8 @@ mod compatibility;
 mod healing;
 #[path = "golden_storage/hosting.rs"]
 mod hosting;
+#[path = "golden_storage/lives.rs"]
+mod lives;
 #[path = "golden_storage/outcomes.rs"]
 mod outcomes;
 #[path = "golden_storage/replacements.rs"]
@@ -409,6 +411,7 @@ fn records() -> Vec<core::Record> {
             created: Timestamp(4),
             revision: Revision(7),
             models: core::model::Models::default(),
+            born: Revision(0),
         })),
         core::Record::Agent(Box::new(placed)),
         core::Record::Agent(Box::new(pending)),
@@ -539,13 +542,12 @@ fn numbered_operations() -> Vec<(usize, Op)> {
     let all = all.chain((0..).zip(bots::resting())).chain((0..).zip(webhooks::limited().1));
     let all = all.chain([(1, webhooks::with_sockets())]);
     let all = all.chain(compatibility::operations_with_keys().into_iter().enumerate());
+    let all = all.chain(lives::operations().into_iter().enumerate());
     all.chain(operations_with_bundles().into_iter().enumerate()).collect()
 }
 
-#[test]
-fn stored_bytes_stay_what_they_are() {
-    let mut lines = Vec::new();
-    for record in records()
+fn all_records() -> impl Iterator<Item = core::Record> {
+    records()
         .into_iter()
         .chain(changes::records())
         .chain(records_with_flags())
@@ -567,7 +569,13 @@ fn stored_bytes_stay_what_they_are() {
         .chain([tasks::with_details().0, tasks::telling().0, bounds::erasing().0])
         .chain([tasks::approving().0, webhooks::limited().0])
         .chain(webhooks::set_aside())
-    {
+        .chain(lives::records())
+}
+
+#[test]
+fn stored_bytes_stay_what_they_are() {
+    let mut lines = Vec::new();
+    for record in all_records() {
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes).unwrap(), record);
         lines.push(format!("record {}", hex(&bytes)));
@@ -580,6 +588,7 @@ fn stored_bytes_stay_what_they_are() {
         let newest = operation.min_rules();
         let audit = matches!(operation, Op::RecordAccess(_)).then(|| Box::new(team::note()));
         let by_admin = matches!(operation, Op::PurgeFleet(_));
+        let if_ids = lives::ids_of(&operation);
         let commands = vec![core::Command {
             at: Timestamp(7),
             request,
@@ -587,6 +596,7 @@ fn stored_bytes_stay_what_they_are() {
             audit,
             by_admin,
             planned_at: None,
+            if_ids,
         }];
         // An older command keeps the version of its golden bytes.
         let is_golden = |rules: &u32| stored.contains(&hex(&encode_batch(*rules, &commands)));
@@ -640,6 +650,7 @@ fn stored_command(pool: &DescriptorPool, operation: Op) -> DynamicMessage {
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     let batch = dynamic(pool, "Batch", &encode_batch(core::RULES, &[command]));
     let commands = batch.get_field_by_name("commands").unwrap();

@@ -391,6 +391,7 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "backups that one rule keeps, credentials of a target",
             &[BACKUPS_KEPT_MAX as usize, BACKUP_CREDENTIALS_BYTES_MAX],
         ),
+        row("unique ids that a call states", &[CALL_IDS_MAX]),
         row(
             "grants, fleets of a grant, life of a grant that expires",
             &[GRANTS_MAX as u64, GRANT_FLEETS_MAX as u64, GRANT_TTL_S_MAX],

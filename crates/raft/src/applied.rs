@@ -157,6 +157,7 @@ pub(crate) mod tests {
                 audit: None,
                 by_admin: false,
                 planned_at: None,
+                if_ids: Vec::new(),
             };
             apply(&mut state, index, &command).unwrap();
         }

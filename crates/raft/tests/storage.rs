@@ -99,6 +99,7 @@ async fn propose(node: &Node, operation: Operation) {
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     let results = node.propose(node.status().term, node.rules(), &[command]).await.unwrap();
     assert!(results.iter().all(Result::is_ok), "{results:?}");
@@ -117,6 +118,7 @@ async fn create_fleet(node: &Node, name: &str) {
         priority: 0,
         secrets: Vec::new(),
         models: fleet_core::model::Models::default(),
+        adopts: false,
     };
     propose(node, Operation::CreateFleet(create)).await;
 }
@@ -144,6 +146,7 @@ async fn a_proposal_from_another_term_is_refused() {
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     let refused = leader.propose(leader.status().term - 1, leader.rules(), &[command]).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");

@@ -41,6 +41,7 @@ pub fn found(machines: u64) -> Vec<Operation> {
                 callers: vec!["f".parse().expect("a fleet name")],
                 ..Default::default()
             },
+            adopts: false,
         }),
     ];
     for n in 2..=machines {

@@ -182,6 +182,7 @@ impl World {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         self.log.push(command.clone());
         let index = self.log.len() as u64;

@@ -239,6 +239,7 @@ fn attempts_under_rules_9_write_no_newer_field() {
                 audit: None,
                 by_admin: true,
                 planned_at: None,
+                if_ids: Vec::new(),
             };
             apply_by(9, &mut state, index, &command).unwrap();
         }
@@ -372,7 +373,15 @@ fn more_tasks_of_a_session_than_one_entry_moves_outlast_their_member() {
     let mut waiting = world.state.clone();
     let mut apply = |index: u64, operation| {
         let (at, request, audit, planned_at) = (world.now, None, None, None);
-        let command = Command { at, request, operation, audit, by_admin: true, planned_at };
+        let command = Command {
+            at,
+            request,
+            operation,
+            audit,
+            by_admin: true,
+            planned_at,
+            if_ids: Vec::new(),
+        };
         apply_by(RULES, &mut waiting, index, &command).unwrap();
     };
     // One entry has both commands, so that they share its allowance.
@@ -404,7 +413,15 @@ fn a_deletion_under_rules_12_cancels_the_tasks_of_a_session() {
     let stop = Operation::ConfirmStopped(stop_of_first_member(&world.state));
     for operation in [Operation::DeleteAgent(DeleteAgent { agent: member(0) }), stop] {
         let (at, request, audit, planned_at) = (world.now, None, None, None);
-        let command = Command { at, request, operation, audit, by_admin: true, planned_at };
+        let command = Command {
+            at,
+            request,
+            operation,
+            audit,
+            by_admin: true,
+            planned_at,
+            if_ids: Vec::new(),
+        };
         apply_by(12, &mut world.state, 1 << 20, &command).unwrap();
     }
     let task = world.state.task(id).unwrap();

@@ -198,6 +198,8 @@ pub const BACKUP_CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 pub const GRANTS_MAX: usize = 10_000;
 /// Maximum number of fleets that one grant names.
 pub const GRANT_FLEETS_MAX: usize = 64;
+/// Maximum number of unique ids that one call states.
+pub const CALL_IDS_MAX: usize = 64;
 /// Longest lifetime of a grant that expires, in seconds.
 pub const GRANT_TTL_S_MAX: u64 = 3_650 * 24 * 3_600;
 /// Maximum number of entries in the audit. When there are more, the oldest entry of the caller with

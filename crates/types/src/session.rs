@@ -9,7 +9,7 @@
 //! | `task-ID.once` | all attempts of a task without a session |
 //! | `chat-ID.once`, from earlier releases `once.ID` | a chat request without a session |
 //! | `responses-ID` | a chain of requests to `/v1/responses` |
-//! | `grant.GRANT.NAME` | messages of a caller who must not reach the sessions of others |
+//! | `grant.GRANT:ID.NAME` | messages of a caller who must not reach the sessions of others |
 //! | `by-HEX.NAME` | tasks of such a caller |
 
 use alloc::{format, string::String};

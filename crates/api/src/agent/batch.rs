@@ -62,10 +62,10 @@ impl Api {
             }
             Ok(Operation::CreateAll(op))
         });
-        self.commit_new(key, bytes, build).await?;
+        self.commit_new(key.clone(), bytes, build).await?;
         self.await_heirs(&names).await;
         // The entry is applied on this node, so no barrier is needed to see the agents.
-        self.raft.read(|state| find_all(state, &names))
+        self.raft.read(|state| find_all(state, &names, key.as_ref()))
     }
 
     /// Deletes agents. Those that do not exist are ignored.

@@ -152,10 +152,10 @@ impl Api {
             heirs::defer(&copies, state, &op.fleet, &mut op.agents);
             Ok(Operation::CreateAgents(op))
         });
-        self.commit_new(key, bytes, build).await?;
+        self.commit_new(key.clone(), bytes, build).await?;
         self.await_heirs(&names).await;
         // The entry is applied on this node, so no barrier is needed to see the agents.
-        self.raft.read(|state| find_all(state, &names))
+        self.raft.read(|state| find_all(state, &names, key.as_ref()))
     }
 
     /// Commits a command that creates agents.

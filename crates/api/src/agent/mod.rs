@@ -109,8 +109,13 @@ fn from_fleet(state: &State, agent: &fleet_core::Agent) -> Option<FromFleet> {
 }
 
 /// Returns all named agents, in the given order.
-fn find_all(state: &State, names: &[AgentId]) -> Result<Vec<Agent>, Status> {
-    let find = |id| state.agent(id).map(|agent| convert::agent(state, agent));
+fn find_all(
+    state: &State,
+    names: &[AgentId],
+    creation: Option<&fleet_core::Request>,
+) -> Result<Vec<Agent>, Status> {
+    let own = |id| state.agent(id).filter(|it| crate::is_made_by(state, creation, it.created));
+    let find = |id| own(id).map(|agent| convert::agent(state, agent));
     let missing = |id: &AgentId| from_rejection(&Rejection::AgentUnknown(id.clone()));
     collect_exactly(names.iter().map(|id| find(id).ok_or_else(|| missing(id))))
 }

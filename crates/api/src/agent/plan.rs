@@ -239,7 +239,7 @@ impl Api {
                 }
                 let fleet = planned.fleet.take().unwrap_or_default();
                 let (create, defaults) = self.creation(name.clone(), fleet)?;
-                parsed.new.push(create);
+                parsed.new.push(self.adopting(create, planned.adopt));
                 Ok((name, defaults))
             });
             // Check the agents of a faulty fleet, too, so that the caller learns of all errors at

@@ -39,7 +39,8 @@ use super::Api;
 use crate::update_rule::StatedVersion;
 
 /// Fields of a fleet that only the server sets.
-const FLEET_OUTPUT: [&str; 5] = ["agents", "create_time", "revision", "in_force", "values_hidden"];
+const FLEET_OUTPUT: [&str; 6] =
+    ["agents", "create_time", "unique_id", "revision", "in_force", "values_hidden"];
 
 fn parse_mask(mask: Option<&FieldMask>) -> Vec<String> {
     mask.map(|mask| mask.paths.clone()).unwrap_or_default()
@@ -286,6 +287,7 @@ impl ChangeService for Api {
             guarded: Guarded::of_fleet(version, &parse_mask(mask)),
             request_id: &request.request_id,
             validate_only: request.validate_only,
+            end_state_without: request.check_end_state.then_some(&request.pruned_agent_ids[..]),
             at_once: request.at_once,
             trial_seconds: request.trial_seconds,
             ..Options::default()
@@ -316,6 +318,7 @@ impl ChangeService for Api {
             restart: true,
             guarded: Guarded::Nothing,
             validate_only: request.validate_only,
+            end_state_without: None,
             at_once: request.at_once,
             trial_seconds: request.trial_seconds,
         };

@@ -6,6 +6,7 @@ use fleet_control::auth::links;
 use fleet_core::{
     Agent as Record, ChangeFleet, ChangedAgent, Operation, State,
     commands::Rehearsed,
+    commands::check_end_state,
     model::{Bundle, Parts, RESTART_PART, field_of, is_secret_value},
     scheduler::change::effects,
 };
@@ -44,6 +45,8 @@ pub(super) struct Options<'a> {
     pub(super) restart: bool,
     pub(super) guarded: Guarded,
     pub(super) validate_only: bool,
+    /// The agents that will be deleted, if the call only checks the bounds in the end state.
+    pub(super) end_state_without: Option<&'a [String]>,
     pub(super) at_once: u32,
     pub(super) trial_seconds: u32,
 }
@@ -299,6 +302,11 @@ impl Api {
         let stated = Stated::copy(options.guarded, &fleet, &agents);
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
+        if let Some(pruned) = options.end_state_without {
+            let checked =
+                self.read(|it| check_end_state(it, &name, &definition.models, &agents, pruned));
+            return checked.await?.map(|()| Updated::default()).map_err(|it| from_rejection(&it));
+        }
         let op = ChangeFleet {
             fleet: name.clone(),
             config: definition.config,

@@ -146,7 +146,12 @@ impl Copier<'_> {
         let unknown = || from_rejection(&Rejection::FleetUnknown(source.clone()));
         let record = state.fleets().get(source).ok_or_else(unknown)?;
         // These fields change without an edit, and a repeated request must have the same content.
-        let mut fleet = v1::Fleet { revision: 0, in_force: None, ..convert::fleet(state, record) };
+        let mut fleet = v1::Fleet {
+            revision: 0,
+            in_force: None,
+            unique_id: String::new(),
+            ..convert::fleet(state, record)
+        };
         self.check_plain(&fleet.config_json, &fleet.environment)?;
         self.fill(&mut fleet.files);
         self.redirect(&mut fleet);
@@ -159,7 +164,12 @@ impl Copier<'_> {
         }
         let agents = state.fleet_agents(source).filter(|it| it.lifecycle == Lifecycle::Live);
         let requests = agents.map(|agent| self.agent(agent)).collect::<Result<_, _>>()?;
-        Ok(PlannedFleet { fleet_id: self.request.fleet_id.clone(), fleet: Some(fleet), requests })
+        Ok(PlannedFleet {
+            fleet_id: self.request.fleet_id.clone(),
+            fleet: Some(fleet),
+            requests,
+            adopt: false,
+        })
     }
 }
 

@@ -93,6 +93,18 @@ fn parse_credentials(bot: &Bot, request: &EditBotRequest) -> Result<Values, Stat
     Ok(values)
 }
 
+/// Returns the notes on the operator's values that the owner has replaced, once an edit has changed
+/// the `edited` keys of the `present` settings.
+fn replaced_values(agent: &Agent, present: &v1::Bot, edited: &[OwnerKey]) -> Vec<String> {
+    let known: &[String] = agent.edits.as_ref().map_or(&[], |it| &it.owner_digests);
+    let note = |key: OwnerKey| match edited.contains(&key) && !known.contains(&key.digest(present))
+    {
+        true => Some(key.note_replaced(present)),
+        false => known.iter().find(|it| key.replaced_in(it).is_some()).cloned(),
+    };
+    OwnerKey::ALL.into_iter().filter_map(note).collect()
+}
+
 /// Returns the digests of the owner's values that the bot has now, or may get back.
 fn lasting_digests(agent: &Agent) -> BTreeSet<String> {
     let Some(edits) = &agent.edits else { return BTreeSet::new() };
@@ -133,6 +145,7 @@ fn parse(state: &State, id: &AgentId, request: &EditBotRequest) -> Result<Option
     let mut keys = OwnerKey::ALL.to_vec();
     keys.retain(|key| key.digest(&old) != key.digest(&new));
     let mut digests = lasting_digests(agent);
+    digests.extend(replaced_values(agent, &old, &keys));
     digests.extend(keys.iter().map(|key| key.digest(&new)));
     let command = EditBot {
         agent: id.clone(),

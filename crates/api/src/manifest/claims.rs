@@ -68,7 +68,10 @@ fn parse(request: &ClaimFleetsRequest) -> Result<Vec<WantedClaim>, Status> {
 fn show(state: &State, wanted: &WantedClaim) -> FleetClaim {
     let claim = state.claim(&wanted.fleet);
     let has_parts = !wanted.parts.is_empty();
+    let fleet = state.fleets().get(&wanted.fleet);
     FleetClaim {
+        unique_id: fleet.map(|it| it.unique_id().to_string()).unwrap_or_default(),
+        created_under_claim: fleet.is_some_and(|it| it.born > claim.since),
         held: claim.digest == wanted.digest,
         since_revision: claim.since.0,
         write_revision: claim.written.0,

@@ -15,8 +15,8 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::{Client, GrantToken, Relay, Sender, is_unanswered};
-use fleet_control::auth::caller::Caller;
+use fleet_client::{Client, GrantToken, IF_IDS, Relay, Sender, is_unanswered};
+use fleet_control::{auth::caller::Caller, proposer::stated_ids};
 use fleet_core::Role;
 use fleet_manifest::{
     Refusal, Session,
@@ -205,10 +205,24 @@ impl ManifestService for Manifests {
         request: Request<PlanManifestRequest>,
     ) -> Result<Response<PlanManifestResponse>, Status> {
         let mut call = self.admit(&request)?;
-        let PlanManifestRequest { manifest, files, allow_overcommit, prune, reset, retry } =
-            request.into_inner();
-        let options =
-            Options { allow_overcommit, prune: prune.map(|it| it as usize), reset, retry };
+        let PlanManifestRequest {
+            manifest,
+            files,
+            allow_overcommit,
+            prune,
+            reset,
+            retry,
+            adopt,
+            if_absent,
+        } = request.into_inner();
+        let options = Options {
+            allow_overcommit,
+            prune: prune.map(|it| it as usize),
+            reset,
+            retry,
+            adopt,
+            if_absent,
+        };
         let (fleets, _turn) = call.read(manifest, files).await?;
         let note = |line: String| call.notes.add(&line);
         let Plan { lines, unstated_count, unstated_values, reviewed } =
@@ -247,14 +261,17 @@ impl ManifestService for Manifests {
             prune,
             reset: request.reset,
             retry: request.retry,
+            adopt: request.adopt,
+            if_absent: request.if_absent,
         };
         let (fleets, turn) = call.read(request.manifest, request.files).await?;
         drop(turn);
         let note = |line: String| call.notes.add(&line);
         let session = session(&call.client, &note);
         let waits = Verdicts::new(&call.client, &call.share, &note, timeout.unwrap_or(TIMEOUT_S));
-        let applied =
-            apply::carry_out(&session, fleets, options, &rollout, &waits).await.map_err(refused)?;
+        let steps = apply::carry_out(&session, fleets, options, &rollout, &waits);
+        let ids: Vec<String> = stated_ids().iter().map(ToString::to_string).collect();
+        let applied = IF_IDS.scope(ids, steps).await.map_err(refused)?;
         if let Some(failure) = applied.failure().filter(|_| !request.return_failures) {
             return Err(unfinished(failure));
         }

@@ -56,7 +56,7 @@ impl Api {
 
     /// Returns a name for files on the voters, which no other caller can reach.
     fn private_number(&self, caller: &Caller, fleet: &FleetName, kind: &str, of: &[u8]) -> u64 {
-        let owner: String = format!("{kind}\0{fleet}\0{}\0", caller.name());
+        let owner: String = format!("{kind}\0{fleet}\0{}\0", caller.submitter());
         keyed_number(&self.secrets.agent_token_key, &[owner.as_bytes(), of].concat())
     }
 

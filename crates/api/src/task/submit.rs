@@ -92,7 +92,7 @@ pub(crate) fn check_session(field: &str, name: &str) -> Result<(), Status> {
 ///
 /// The number of a purge separates an agent from its namesake in the purged fleet.
 fn namespace_of(state: &State, caller: &Caller) -> String {
-    let Caller::Agent(agent) = caller else { return caller.name() };
+    let Caller::Agent(agent) = caller else { return caller.submitter() };
     match state.tenancy(&agent.fleet).map_or(0, |it| it.purge) {
         0 => caller.name(),
         purge => format!("{}#{purge}", caller.name()),
@@ -203,7 +203,7 @@ impl Api {
             return Err(status(Code::PermissionDenied, "NOT_ALLOWED", why, &[]));
         }
         let key = &self.secrets.agent_token_key;
-        let usual = TaskTerms::new(caller.name());
+        let usual = TaskTerms::new(caller.submitter());
         let mut session = request.session.clone();
         if is_confined(caller) && !session.is_empty() {
             // Otherwise a caller could read the conversation of another caller.

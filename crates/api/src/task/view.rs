@@ -46,7 +46,7 @@ pub(super) fn check_call_is_open(caller: &Caller, task: &Task) -> Result<(), Sta
 
 pub(super) fn sees(caller: &Caller, task: &Task) -> bool {
     let covers = matches!(caller, Caller::Agent(_)) || caller.sees(&task.agent.fleet);
-    covers && (!is_confined(caller) || task.terms.submitter == caller.name())
+    covers && (!is_confined(caller) || task.terms.submitter == caller.submitter())
 }
 
 /// Returns a task, or the tasks of a batch. A hidden task looks like an unknown task.

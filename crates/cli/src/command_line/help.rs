@@ -102,6 +102,8 @@ const DEFINITION: &[Group] = &[
     ("Rollout", "dry-run at-once trial trials-ignore-chats no-wait timeout"),
 ];
 
+const NAMES: Group = ("Names that were used before", "adopt if-absent");
+
 /// Returns the groups of the options of the command at `path`. Options without a group come first.
 fn option_groups(path: &str) -> &'static [Group] {
     match path {
@@ -122,7 +124,8 @@ fn option_groups(path: &str) -> &'static [Group] {
             TELLING,
         ],
         "agent edit-bot" => &[("Channel", "channel credential invite uninvite"), WAITING],
-        "apply" => &[("Pipelines", "plan key results reset retry prune-each-fleet")],
+        "apply" => &[("Pipelines", "plan key results reset retry prune-each-fleet"), NAMES],
+        "plan" => &[NAMES],
         "backup check" => &[CREDENTIALS],
         "backup to" => {
             &[("Retention", "keep-last keep-hourly keep-daily keep-weekly"), CREDENTIALS, WAITING]

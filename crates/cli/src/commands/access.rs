@@ -89,6 +89,9 @@ struct Grant {
     /// Lifetime of the grant, like 12h or 90d, or `forever`
     #[arg(long = "for", default_value = "90d", value_parser = lifetime, value_name = "TIME")]
     lifetime: Lifetime,
+    /// Replace the present or expired grant of this name, and keep its tasks and sessions
+    #[arg(long)]
+    renew: bool,
     /// Print only the token, for a program that calls the API
     #[arg(long)]
     token: bool,
@@ -205,6 +208,7 @@ fn request(args: &Grant) -> CreateGrantRequest {
         fleet_ids: args.fleets.clone(),
         may: args.may.clone(),
         invitation: args.once,
+        renew: args.renew,
         login_email: args.email.clone().unwrap_or_default(),
         login_group: args.group.clone().unwrap_or_default(),
         ttl: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),

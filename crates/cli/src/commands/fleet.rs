@@ -277,6 +277,9 @@ pub enum Fleet {
         /// The fleet's definition.
         #[command(flatten)]
         definition: Box<Definition>,
+        /// Take over the HOMEs, secrets and tasks of a deleted fleet of this name
+        #[arg(long)]
+        adopt: bool,
     },
     /// Change the settings of a fleet, and give its agents a new configuration
     ///
@@ -307,8 +310,9 @@ pub enum Fleet {
     },
     /// Delete a fleet
     ///
-    /// A fleet with agents is deleted only if you say how many agents you expect to lose. Their
-    /// HOME directories stay on disk, and the fleet's grants and secrets stay, unless you purge.
+    /// A fleet with agents is deleted only if you say how many agents you expect to lose. Grants
+    /// lose the fleet. HOME directories and secrets stay until you purge them, or until a new fleet
+    /// adopts them.
     ///
     /// Example: `fleet-cluster fleet delete shop --with-agents 12`
     #[command(aliases = ["rm", "remove", "del"])]
@@ -318,7 +322,7 @@ pub enum Fleet {
         /// Also delete the agents of the fleet, if their number is this one
         #[arg(long, value_name = "COUNT")]
         with_agents: Option<usize>,
-        /// Also end its grants, and erase its secrets, HOMEs, logs and tasks; this cannot be undone
+        /// Also erase its secrets, HOMEs, logs and tasks; this cannot be undone
         ///
         /// Needs an admin, and works for a fleet that was deleted earlier, too. The usage stays for
         /// the bill. The cluster finishes the purge even if you interrupt the command.
@@ -344,7 +348,12 @@ fn table(fleets: &[v1::Fleet]) -> String {
 }
 
 /// Returns a line for each known fact about a fleet.
-fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>) -> String {
+fn sheet(answer: &v1::GetFleetResponse) -> String {
+    let fleet = &answer.fleet.clone().unwrap_or_default();
+    let used = answer.bounds_used.as_ref();
+    let suspended = answer.suspend_time.as_ref().map(|since| {
+        format!("{} ago. {}", age(Some(since)), answer.suspend_message).trim_end().to_owned()
+    });
     let in_force = fleet.in_force.as_ref().map(|_| {
         let name = last(&fleet.name);
         format!(
@@ -355,6 +364,8 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>
     let number = |value: i64| if value == 0 { String::new() } else { value.to_string() };
     let lines = [
         ("fleet", last(&fleet.name).to_owned()),
+        ("id", fleet.unique_id.clone()),
+        ("suspended", suspended.unwrap_or_default()),
         ("agents", fleet.agents.to_string()),
         ("labels", labels(&fleet.labels)),
         ("age", age(fleet.create_time.as_ref())),
@@ -372,7 +383,7 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>
         ("priority", number(fleet.priority.into())),
         ("secrets", fleet.secrets.join(", ")),
         ("models", routes::routes(&fleet.models)),
-        ("health", route_health),
+        ("health", routes::health(&answer.route_health)),
         ("budget", Limits::of_fleet(fleet).line()),
         ("prices", budgets::prices(&fleet.prices)),
         ("currency", fleet.currency.clone()),
@@ -390,9 +401,15 @@ fn sheet(fleet: &v1::Fleet, route_health: String, used: Option<&v1::FleetBounds>
     output::sheet(&lines)
 }
 
-async fn create(global: &Global, client: &Client, name: String, fleet: v1::Fleet) -> Result<()> {
+async fn create(
+    global: &Global,
+    client: &Client,
+    name: String,
+    fleet: v1::Fleet,
+    adopt: bool,
+) -> Result<()> {
     let (fleet_id, fleet) = (name.clone(), Some(fleet));
-    let request = CreateFleetRequest { fleet_id, fleet, request_id: request_id() };
+    let request = CreateFleetRequest { fleet_id, fleet, adopt, request_id: request_id() };
     let call = call!(client, FleetServiceClient::create_fleet, request);
     let answer = call.await?;
     print(global.output, "CreateFleetResponse", &answer, |_| format!("fleet {name} created"))
@@ -493,13 +510,13 @@ async fn restart(global: &Global, client: &Client, args: RestartFleet) -> Result
 pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Fleet::Create { name, definition } => {
+        Fleet::Create { name, definition, adopt } => {
             let mut fleet = v1::Fleet::default();
             definition.write(&mut fleet, &mut Mask::default())?;
             fleet_manifest::older_leader::require(&client, &[&fleet]).await?;
             models::name_missing_providers(&client, &fleet).await;
             name_missing(&client, &name, &named_secrets(&fleet)).await?;
-            create(global, &client, name, fleet).await?;
+            create(global, &client, name, fleet, adopt).await?;
         }
         Fleet::Update(args) => update(global, &client, *args).await?,
         Fleet::Restart(args) => restart(global, &client, args).await?,
@@ -510,10 +527,7 @@ pub async fn run(global: &Global, command: Fleet) -> Result<ExitCode> {
         }
         Fleet::Get { name } => {
             let answer = get_fleet(&client, &name).await?;
-            let shown = answer.fleet.clone().unwrap_or_default();
-            print(global.output, "GetFleetResponse", &answer, |_| {
-                sheet(&shown, routes::health(&answer.route_health), answer.bounds_used.as_ref())
-            })?;
+            print(global.output, "GetFleetResponse", &answer, |_| sheet(&answer))?;
         }
         Fleet::Delete { name, with_agents, timeout, purge: true } => {
             purge::run(global, &client, &name, with_agents.unwrap_or(0), timeout).await?;

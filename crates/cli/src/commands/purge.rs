@@ -17,7 +17,7 @@ use crate::{
     output::print,
 };
 
-/// Names the grants and secrets that outlive a deleted fleet, with the commands that end them.
+/// Names the grants and secrets of a deleted fleet, with the commands that end those that remain.
 pub fn name_remains(fleet: &str, remains: &DeleteFleetResponse) {
     for grant in &remains.grant_ids {
         eprintln!("the grant {grant} remains: `fleet-cluster access revoke {grant}`");
@@ -25,10 +25,13 @@ pub fn name_remains(fleet: &str, remains: &DeleteFleetResponse) {
     for secret in &remains.secret_ids {
         eprintln!("the secret {secret} remains: `fleet-cluster secret delete {fleet}/{secret}`");
     }
-    if *remains != DeleteFleetResponse::default() {
+    if !remains.ended_grant_ids.is_empty() {
+        eprintln!("grants ended for this fleet: {}", remains.ended_grant_ids.join(", "));
+    }
+    if !(remains.grant_ids.is_empty() && remains.secret_ids.is_empty()) {
         eprintln!(
-            "a new fleet {fleet} would inherit them; `fleet-cluster fleet delete {fleet} --purge` \
-             ends them, and erases HOMEs, logs and tasks"
+            "`fleet-cluster fleet delete {fleet} --purge` erases what remains, with HOMEs, logs \
+             and tasks"
         );
     }
 }

@@ -81,6 +81,7 @@ pub async fn upgrade(
         at_once: options.at_once,
         trial_seconds: options.trial_seconds,
         fleet_mask: None,
+        ..UpdateFleetAndAgentsRequest::default()
     };
     let answer = call!(client, ChangeServiceClient::update_fleet_and_agents, request).await?;
     crate::output::warn(&answer.warnings);

@@ -46,6 +46,22 @@ impl Caller {
         session.map_or_else(|| self.name(), |it| format!("{}:{}", grant.name, it.person))
     }
 
+    /// Returns the name under which the caller's tasks and uploads are stored. No earlier grant has
+    /// had this name, unless the caller's grant has renewed it.
+    pub fn submitter(&self) -> String {
+        self.with_space(self.name(), '#')
+    }
+
+    /// Like [`Caller::submitter`], for the sessions of messages, which each person has alone.
+    pub fn sender(&self) -> String {
+        self.with_space(self.name_with_person(), ':')
+    }
+
+    fn with_space(&self, name: String, separator: char) -> String {
+        let Self::Grant(grant) = self else { return name };
+        grant.space.as_ref().map(|space| format!("{name}{separator}{space}")).unwrap_or(name)
+    }
+
     /// Returns the role whose rights the caller has.
     pub fn role(&self) -> GrantRole {
         match self {

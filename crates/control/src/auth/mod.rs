@@ -31,3 +31,4 @@ mod rights;
 pub mod sealing;
 pub mod secrets;
 mod serving;
+mod stated_ids;

@@ -27,10 +27,11 @@ use super::{
     request_ids::{self, NAMESPACE},
     revocable,
     rights::{Audited, Rights},
+    stated_ids,
 };
 use crate::{
     network::methods::{Answerer, Method},
-    proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT},
+    proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT, STATED_IDS},
 };
 
 /// Pause between two checks whether the caller of an open stream still has its rights.
@@ -55,6 +56,7 @@ impl Gate {
         let path = request.uri().path().to_owned();
         let rights = Rights::of(&path);
         let is_ours = path.starts_with("/fleet.v1.");
+        let ids = stated_ids::take(request.headers_mut())?;
         let mut note = None;
         let mut fleet = None;
         let mut namespace = None;
@@ -76,8 +78,14 @@ impl Gate {
             }
             let Names { subjects, fields, .. } = names;
             rights.check_fleets(&caller, &subjects)?;
+            if rights.audited != Audited::Never {
+                stated_ids::check_subjects(&ids, &subjects)?;
+            }
             note =
                 Some(AuditNote::new(&caller.name_with_person(), rights.action, &subjects, &fields));
+        }
+        if !ids.is_empty() {
+            Box::pin(self.check_ids(&caller, &ids)).await?;
         }
         if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
             Box::pin(self.record(&caller, &note)).await?;
@@ -95,13 +103,25 @@ impl Gate {
         let planned_at = planned_at(&request)?;
         let serve = move |request| {
             let call = BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)));
-            let call = PLANNED_AT.scope(planned_at, call);
+            let call = PLANNED_AT.scope(planned_at, STATED_IDS.scope(ids, call));
             LIMITED_CALLER.scope(limited, OF_FLEET.scope(fleet, NAMESPACE.scope(namespace, call)))
         };
-        let is_for_agent = Method::of(&path).answerer == Answerer::CalledNode;
+        self.deliver(caller, &path, visit, request, serve).await
+    }
+
+    /// Returns the answer of the service, as far and as long as the caller may see it.
+    async fn deliver<F: Future<Output = Response<Body>> + Send + 'static>(
+        &self,
+        caller: Caller,
+        path: &str,
+        visit: Option<AuditNote>,
+        request: Request<Body>,
+        serve: impl FnOnce(Request<Body>) -> F + Send + 'static,
+    ) -> Result<Response<Body>, Status> {
+        let is_for_agent = Method::of(path).answerer == Answerer::CalledNode;
         // A wait can outlast its grant, and its answer has no values.
         let is_wait = path.starts_with("/fleet.v1.WaitService/");
-        if is_for_agent || is_wait || has_stream(&path) {
+        if is_for_agent || is_wait || has_stream(path) {
             let revoked = self.clone().revoked(caller).boxed();
             let response: Response<Body> =
                 Box::pin(revocable::answer(request, serve, revoked)).await;
@@ -113,10 +133,10 @@ impl Gate {
             return Ok(response);
         }
         let response = serve(request).await;
-        if caller.sees_values() || !is_ours {
+        if caller.sees_values() || !path.starts_with("/fleet.v1.") {
             return Ok(response);
         }
-        Box::pin(messages::changed(response, |bytes| without_values(&path, bytes))).await
+        Box::pin(messages::changed(response, |bytes| without_values(path, bytes))).await
     }
 
     /// Writes an entry of the audit. Without a leader only an admin goes on, because admins must be

@@ -63,6 +63,7 @@ fn create_fleet(name: &str, trials_ignore_chats: bool) -> Operation {
         priority: 0,
         secrets: Vec::new(),
         models: Models { trials_ignore_chats, ..Models::default() },
+        adopts: false,
     })
 }
 

@@ -14,7 +14,8 @@ use crate::{
     model::{Agent, AuditNote, Node, Role, Wants},
     rejection::Rejection,
     rules::{
-        RULES, RULES_OF_CLAIMS, RULES_OF_REQUEST_TIMES, RULES_OF_SETTINGS_AS_KEYS, RULES_OF_SHARES,
+        RULES, RULES_OF_CLAIMS, RULES_OF_LIVES, RULES_OF_REQUEST_TIMES, RULES_OF_SETTINGS_AS_KEYS,
+        RULES_OF_SHARES,
     },
     state::State,
 };
@@ -69,6 +70,7 @@ pub fn apply_by(
             Err(Rejection::RequestIdReused(request.id.clone()))
         };
     }
+    commands::hosting::lives::check_ids(state, command)?;
     commands::rollouts::claim_fleets::check(state, command)?;
     commands::check_not_purging(state, &command.operation)?;
     commands::check_not_suspended(state, &command.operation)?;
@@ -77,6 +79,9 @@ pub fn apply_by(
         if rules >= RULES_OF_SHARES {
             commands::check_port_share(state, &command.operation)?;
         }
+    }
+    if rules >= RULES_OF_LIVES {
+        commands::check_no_remains(state, &command.operation)?;
     }
     state.begin_command(rules, revision);
     let context = Context { rules, revision, at: command.at };

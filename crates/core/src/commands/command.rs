@@ -1,12 +1,12 @@
 //! The parts that all commands share.
 
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec::Vec};
 
 use fleet_types::{RequestId, Revision, Timestamp};
 
 use crate::{
     commands::{Operation, Outcome},
-    model::AuditNote,
+    model::{AuditNote, UniqueId},
     rejection::Rejection,
     rules::OLDEST_PEER,
     state::{Moment, State},
@@ -27,6 +27,8 @@ pub struct Command {
     pub by_admin: bool,
     /// For a step of an apply, the revision at which the apply held its claims.
     pub planned_at: Option<Revision>,
+    /// The fleets, agents and grants that must exist, so that a late call spares their successors.
+    pub if_ids: Vec<UniqueId>,
 }
 
 /// An idempotency key with the request that it belongs to.

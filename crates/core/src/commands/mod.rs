@@ -84,7 +84,9 @@ pub use homes::{
 };
 pub use hosting::{
     authority::{check_authority, check_secret_authority},
+    bounds::check_end_state,
     edit_bot::EditBot,
+    lives::check_no_remains,
     purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging},
     record_erasure::RecordErasure,
     record_usage::RecordUsage,

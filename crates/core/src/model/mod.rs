@@ -35,6 +35,7 @@ pub use cluster::{
     record::{Cluster, Compatibility, MovePolicy, MoveRule, PlacementPolicy, Recovery},
     request::RequestRecord,
     token::JoinToken,
+    unique_id::{Named, UniqueId},
 };
 pub use homes::{
     backups::{BackupChecks, BackupRun, BackupTarget, Backups, Retention},

@@ -39,6 +39,8 @@ pub enum FleetRejection {
     KeyExposed(String),
     /// The fleet is being purged.
     Purging,
+    /// The name has remains of a deleted fleet.
+    HasRemains,
     /// The apply to which the command belongs has lost its claim.
     Overtaken,
     /// The fleet has this number of agents, and the caller of a purge expects another number.
@@ -71,6 +73,7 @@ impl FleetRejection {
             Self::KeyExposed(_) => (Kind::FailedPrecondition, "BOUND_KEY_EXPOSED"),
             Self::Overtaken => (Kind::Aborted, "APPLY_OVERTAKEN"),
             Self::Purging => (Kind::FailedPrecondition, "FLEET_PURGING"),
+            Self::HasRemains => (Kind::FailedPrecondition, "FLEET_HAS_REMAINS"),
             Self::AgentCount(_) => (Kind::FailedPrecondition, "FLEET_NOT_EMPTY"),
             Self::Suspended(_) => (Kind::FailedPrecondition, "FLEET_SUSPENDED"),
             Self::ChangeInTheWay(_) => (Kind::FailedPrecondition, "CHANGE_IN_THE_WAY"),
@@ -108,6 +111,11 @@ impl FleetRejection {
             Self::Purging => format!(
                 "fleet {fleet} is being purged; its name is free once every node has erased its \
                  files or is removed: `fleet-cluster fleet delete {fleet} --purge` names the nodes"
+            ),
+            Self::HasRemains => format!(
+                "the name {fleet} has remains of a deleted fleet, such as HOMEs, secrets or tasks: \
+                 erase them with `fleet-cluster fleet delete {fleet} --purge`, or give them to the \
+                 new fleet with the option --adopt of `fleet create` or `apply`"
             ),
             Self::Suspended(text) => {
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };

@@ -56,6 +56,12 @@ fn refers_to(models: &Models, fleet: &FleetName) -> bool {
         || providers.any(|it| matches!(it, Provider::Agent(agent) if agent.fleet == *fleet))
 }
 
+/// Returns whether `other` refers to `fleet`, now or after an undo.
+fn has_link(other: &Fleet, fleet: &FleetName) -> bool {
+    refers_to(&other.models, fleet)
+        || other.rollouts.as_ref().is_some_and(|it| refers_to(&it.undo.models, fleet))
+}
+
 /// Takes `fleet` out of the callers, and points the routes to its agents at `archive`.
 ///
 /// The routes must stay, because the models of agents name them.
@@ -206,23 +212,38 @@ impl State {
     pub(crate) fn has_trace_of(&self, fleet: &FleetName) -> bool {
         self.fleets().contains_key(fleet)
             || self.tenancy(fleet).is_some_and(is_more_than_claim)
-            || self.task_counts().contains_key(fleet)
+            || self.has_records_of(fleet)
+    }
+
+    /// Returns whether a name has records that outlive its fleet.
+    pub(crate) fn has_records_of(&self, fleet: &FleetName) -> bool {
+        self.has_work_of(fleet)
             || self.fleet_secrets(fleet).next().is_some()
             || self.grants_for(fleet).next().is_some()
             || self.notifiers_of(Some(fleet)).next().is_some()
-            || usage_of(self.usage(), fleet).next().is_some()
-            || usage_of(self.monthly_usage(), fleet).next().is_some()
-            || self.homes().any(|home| home.agent.fleet == *fleet)
             || self.events().values().any(|event| is_about(event, fleet))
     }
 
-    /// Takes a fleet out of all grants, and out of the callers and routes of all fleets.
-    pub(crate) fn end_access_of(&mut self, fleet: &FleetName, purge: u64, revision: Revision) {
-        let notifiers: Vec<_> = self.notifiers_of(Some(fleet)).map(|it| it.name.clone()).collect();
-        for name in &notifiers {
-            self.remove_notifier(name);
-        }
-        for mut grant in self.grants_for(fleet).cloned().collect::<Vec<Grant>>() {
+    /// Returns whether a name has records that cannot precede its first fleet.
+    pub(crate) fn has_work_of(&self, fleet: &FleetName) -> bool {
+        let first = "0".parse().expect("the smallest text that is a name");
+        let mut homes = self.tables.homes.range(AgentId { fleet: fleet.clone(), agent: first }..);
+        homes.next().is_some_and(|(agent, _)| agent.fleet == *fleet)
+            || self.task_counts().contains_key(fleet)
+            || self.suspension(fleet).is_some()
+            || usage_of(self.usage(), fleet).next().is_some()
+            || usage_of(self.monthly_usage(), fleet).next().is_some()
+    }
+
+    /// Returns whether the callers or the routes of any fleet name this fleet.
+    pub(crate) fn is_linked(&self, fleet: &FleetName) -> bool {
+        self.fleets().values().any(|other| has_link(other, fleet))
+    }
+
+    /// Takes a fleet out of the grants that `is_ended` chooses.
+    pub(crate) fn end_grants_for(&mut self, fleet: &FleetName, is_ended: fn(&Grant) -> bool) {
+        let ended = self.grants_for(fleet).filter(|grant| is_ended(grant));
+        for mut grant in ended.cloned().collect::<Vec<Grant>>() {
             grant.fleets.retain(|it| it != fleet);
             // A grant without fleets would cover the whole cluster.
             if grant.fleets.is_empty() {
@@ -231,11 +252,17 @@ impl State {
                 self.put_grant(grant);
             }
         }
+    }
+
+    /// Takes a fleet out of all grants, and out of the callers and routes of all fleets.
+    pub(crate) fn end_access_of(&mut self, fleet: &FleetName, purge: u64, revision: Revision) {
+        let notifiers: Vec<_> = self.notifiers_of(Some(fleet)).map(|it| it.name.clone()).collect();
+        for name in &notifiers {
+            self.remove_notifier(name);
+        }
+        self.end_grants_for(fleet, |_| true);
         let archive: FleetName = archive_name(fleet, purge);
-        let linked = self.fleets().values().filter(|other| {
-            refers_to(&other.models, fleet)
-                || other.rollouts.as_ref().is_some_and(|it| refers_to(&it.undo.models, fleet))
-        });
+        let linked = self.fleets().values().filter(|other| has_link(other, fleet));
         for name in linked.map(|it| it.name.clone()).collect::<Vec<FleetName>>() {
             let Some(other) = self.tables.fleets.get_mut(&name) else { continue };
             detach(&mut other.models, fleet, &archive);

@@ -130,7 +130,7 @@ fn operation(state: &State, number: usize, [kind, a, b, c]: [u8; 4]) -> Option<O
         24 => step(Step::DeleteSecret { secret: a.into() })?,
         25 => Operation::DeleteAgent(DeleteAgent { agent: agent?.id.clone() }),
         26 => Operation::DeleteFleet(DeleteFleet { fleet: fleet(0) }),
-        27 => Operation::CreateFleet(plain_fleet(0)),
+        27 => Operation::CreateFleet(CreateFleet { adopts: true, ..plain_fleet(0) }),
         // Submissions, batches, retries and schedules; no task begins.
         _ => step(Step::Task { kind: [0, 2, 7, 8, 10, 11][usize::from(a % 6)], which: b.into() })?,
     })

@@ -32,6 +32,7 @@ fn with_fleet_by(rules: u32) -> State {
         priority: 0,
         secrets: Vec::new(),
         models: crate::model::Models::default(),
+        adopts: false,
     };
     apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
     for number in 0..20 {

@@ -51,6 +51,7 @@ fn with_fleet() -> State {
         secrets: Vec::new(),
         shared: shared(&of_fleet),
         models: crate::model::Models::default(),
+        adopts: false,
     };
     let own = AgentSpec {
         environment: of_agent.environment.clone(),

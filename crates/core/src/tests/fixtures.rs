@@ -64,6 +64,7 @@ pub(crate) fn cluster(sizes: &[Size]) -> (State, Vec<NodeId>) {
             priority: 0,
             secrets: Vec::new(),
             models: crate::model::Models::default(),
+            adopts: false,
         };
         apply(&mut state, 1_200, &command(Operation::CreateFleet(make))).unwrap();
     }
@@ -249,7 +250,15 @@ pub(crate) fn report(ports: u16) -> NodeReport {
 pub(crate) const NOW: Timestamp = Timestamp(1_000);
 
 pub(crate) fn command(operation: Operation) -> Command {
-    Command { at: NOW, request: None, operation, audit: None, by_admin: false, planned_at: None }
+    Command {
+        at: NOW,
+        request: None,
+        operation,
+        audit: None,
+        by_admin: false,
+        planned_at: None,
+        if_ids: Vec::new(),
+    }
 }
 
 pub(crate) fn fleet(name: u8) -> FleetName {

@@ -34,6 +34,7 @@ pub(super) fn with_agent(home: HomePolicy) -> (State, Vec<NodeId>) {
         priority: 0,
         secrets: Vec::new(),
         models: crate::model::Models::default(),
+        adopts: false,
     };
     apply(&mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
     let mut spec = asking(Ask { ..PLAIN });
@@ -76,6 +77,7 @@ pub(super) fn lose(state: &mut State, homes: &Homes) {
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     apply(state, 3_000, &fence).unwrap();
     assert_eq!(state.agent(&id()).unwrap().left, LEFT);
@@ -245,6 +247,7 @@ fn create_again(state: &mut State, home: HomePolicy) {
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     let agent = state.agent(&id()).unwrap().clone();
     let node = agent.placement.unwrap().node;

@@ -93,6 +93,7 @@ fn a_recreated_fleet_in_another_order_finds_its_homes() {
             priority: 0,
             secrets: Vec::new(),
             models: crate::model::Models::default(),
+            adopts: true,
         };
         apply(&mut state, 3_200, &command(Operation::CreateFleet(anew))).unwrap();
 

@@ -57,7 +57,7 @@ fn next_of_invitation(state: &State) -> Option<Operation> {
         Operation::AcceptInvitation(AcceptInvitation { name, id: known.id, secret_sha256: [8; 32] })
     } else {
         let grant = Grant { name, invitation_sha256: Some(known.secret_sha256), ..known };
-        Operation::CreateGrant(CreateGrant { grant, ttl_ms: 0 })
+        Operation::CreateGrant(CreateGrant { grant, ttl_ms: 0, renews: false })
     })
 }
 

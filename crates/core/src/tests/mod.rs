@@ -18,6 +18,7 @@ mod healing;
 mod home_choice;
 mod homes;
 mod hosting;
+mod lives;
 pub(crate) mod loss_check;
 pub(crate) mod moves;
 mod naive_planner;

@@ -47,6 +47,7 @@ fn cluster_of(rules: u32) -> State {
             priority: 0,
             secrets: Vec::new(),
             models: Models { routes, repeats_chats, ..Models::default() },
+            adopts: false,
         };
         let create = Command { by_admin: true, ..command(Operation::CreateFleet(create)) };
         apply_by(rules, &mut state, 5, &create).unwrap();

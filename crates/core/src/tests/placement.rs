@@ -535,6 +535,7 @@ fn anti_affinity_holds_for_many_fleets_on_a_node() {
             priority: 0,
             secrets: Vec::new(),
             models: crate::model::Models::default(),
+            adopts: false,
         };
         apply(&mut state, 1_200, &command(Operation::CreateFleet(make))).unwrap();
     }

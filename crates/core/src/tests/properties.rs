@@ -321,6 +321,7 @@ fn with_agents(state: &mut State, agents: &[(AgentSpec, Option<NodeId>)]) -> Vec
         priority: 0,
         secrets: Vec::new(),
         models: crate::model::Models::default(),
+        adopts: false,
     };
     apply(state, 1_001, &command(Operation::CreateFleet(make))).unwrap();
     let drafts = agents.iter().enumerate().map(|(n, (spec, node))| AgentDraft {

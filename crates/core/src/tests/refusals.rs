@@ -274,6 +274,7 @@ fn fleets_and_agents_are_created_together_or_not_at_all() {
         priority: 0,
         secrets: Vec::new(),
         models: crate::model::Models::default(),
+        adopts: false,
     };
     let all = |fleets: &[u8], agents: &[(u8, &[&str])]| {
         let drafts = |(name, agents): &(u8, &[&str])| {

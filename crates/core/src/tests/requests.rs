@@ -23,7 +23,15 @@ fn ask(rules: u32, state: &mut State, number: usize, at: Timestamp) {
         rules,
         state,
         index,
-        &Command { at, request, operation, audit: None, by_admin: false, planned_at: None },
+        &Command {
+            at,
+            request,
+            operation,
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+            if_ids: Vec::new(),
+        },
     )
     .unwrap();
 }

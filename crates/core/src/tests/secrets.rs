@@ -81,6 +81,7 @@ fn make_fleet(state: &mut State) -> FleetName {
         priority: 0,
         secrets: vec![name("key")],
         models: crate::model::Models::default(),
+        adopts: true,
     };
     apply(state, 1_900, &command(Operation::CreateFleet(make))).unwrap();
     fleet(0)

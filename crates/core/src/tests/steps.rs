@@ -212,6 +212,7 @@ pub(super) fn plain_fleet(name: u8) -> CreateFleet {
         priority: 0,
         secrets: Vec::new(),
         models: crate::model::Models::default(),
+        adopts: false,
     }
 }
 
@@ -741,8 +742,9 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 fleets: vec![fleet(name)],
                 expires: None,
                 created: Timestamp(0),
+                space: None,
             };
-            Operation::CreateGrant(CreateGrant { grant, ttl_ms })
+            Operation::CreateGrant(CreateGrant { grant, ttl_ms, renews: false })
         }
         Step::RevokeGrant { name } => {
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })

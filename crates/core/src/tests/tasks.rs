@@ -212,6 +212,7 @@ impl Team {
             priority: 0,
             secrets: Vec::new(),
             models: Models { callers: vec![fleet(0)], ..Models::default() },
+            adopts: false,
         };
         apply(&mut state, 1_001, &command(Operation::CreateFleet(make))).unwrap();
         for name in ["a", "b", "c", "d", "e", "f"] {

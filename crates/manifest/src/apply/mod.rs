@@ -14,7 +14,7 @@ mod steps;
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use fleet_client::PLANNED_AT;
+use fleet_client::{PLANNED_AT, request_id};
 use fleet_proto::v1::{FleetClaim, WaitForAgentsRequest, wait_for_agents_request::Goal};
 use fleet_types::limits::AGENTS_PER_PLAN_MAX;
 use futures::future::BoxFuture;
@@ -132,6 +132,9 @@ impl Run<'_> {
     async fn compare(&mut self, session: &Session<'_>, claims: &Claims) -> Result<Rehearsal> {
         let _turn = self.waits.turn().await;
         let rehearsal = Box::pin(rehearse_all(session, &self.fleets, self.options)).await?;
+        rehearsal.check_absent(|name| {
+            claims.by_fleet.get(name).is_some_and(|it| it.held && it.created_under_claim)
+        })?;
         let unstated = prune::all(&rehearsal.compared);
         // An earlier call may have pruned some fleets.
         let is_continued = self.rollout.prune_each_fleet
@@ -190,6 +193,8 @@ impl Run<'_> {
             self.drop_overtaken(&mut now, |it| {
                 it.parts_revision.unwrap_or(it.since_revision) > planned_at
             });
+            let own = now.by_fleet.into_iter();
+            self.applied.unique_ids.extend(own.map(|(name, claim)| (name, claim.unique_id)));
         }
         Ok(is_final)
     }
@@ -234,8 +239,15 @@ pub async fn carry_out(
 ) -> Result<Applied> {
     let mut digests = Digests::of(&fleets, options.reset);
     // These options write what the manifest does not state, or allow no other manifest in between.
-    if options.prune.is_none() && !options.reset && rollout.reviewed.is_none() {
+    if options.prune.is_none() && !options.reset && !options.if_absent && rollout.reviewed.is_none()
+    {
         digests.claim_only_parts(&fleets);
+    }
+    let all_digests = digests.clone();
+    if options.if_absent {
+        // Two customers may send equal manifests, and only one of them may get the fleet.
+        let key = Some(rollout.request_id.clone()).filter(|it| !it.is_empty());
+        digests.tie_to(&key.unwrap_or_else(request_id));
     }
     let mut run = Run {
         session,
@@ -243,7 +255,7 @@ pub async fn carry_out(
         options,
         rollout,
         fleets,
-        all_digests: digests.clone(),
+        all_digests,
         digests,
         request_id: &rollout.request_id,
         prunable: BTreeSet::new(),

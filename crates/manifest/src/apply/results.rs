@@ -23,6 +23,8 @@ pub struct Applied {
     /// A line for each thing that was done.
     pub lines: Vec<Line>,
     pub(super) fleets: BTreeMap<String, Result<Verdict, Refusal>>,
+    /// The ids of the fleets that have got the manifest, by name.
+    pub(super) unique_ids: BTreeMap<String, String>,
     /// Says what `--prune` has left, after a line break.
     pub(super) unpruned: String,
 }
@@ -68,10 +70,14 @@ impl Applied {
     pub fn results(&self) -> Vec<FleetResult> {
         let result = |(name, outcome): (&String, &Result<Verdict, Refusal>)| {
             let fleet = format!("fleets/{name}");
+            let unique_id = self.unique_ids.get(name).cloned().unwrap_or_default();
             match outcome.clone() {
-                Ok(verdict) => FleetResult { fleet, verdict: verdict.into(), ..Default::default() },
+                Ok(verdict) => {
+                    FleetResult { fleet, unique_id, verdict: verdict.into(), ..Default::default() }
+                }
                 Err(it) => FleetResult {
                     fleet,
+                    unique_id,
                     verdict: verdict_of(&it).into(),
                     reason: it.reason,
                     message: it.text,

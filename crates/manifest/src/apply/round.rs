@@ -93,7 +93,8 @@ impl Steps<'_> {
 
     /// Waits for all fleets, and prunes them unless a fleet has failed or `is_overtaken`.
     async fn finish(&self, works: &mut [Work<'_>], prunes: bool, is_overtaken: bool) {
-        let changes: Vec<Begun> = works.iter().flat_map(Work::begun).collect();
+        let unawaited = works.iter().filter(|it| it.fleet.final_bounds.is_none());
+        let changes: Vec<Begun> = unawaited.flat_map(Work::begun).collect();
         if self.rollout.no_wait && !prunes && !changes.is_empty() {
             self.waits.leave(&changes);
         }

@@ -1,5 +1,6 @@
 //! Takes the steps of one fleet, from the least harmful to the most harmful one: change agents,
-//! create agents, wait until all agents serve, and delete agents. They end at the first failure.
+//! create agents, wait until all agents serve, delete agents, and lower bounds. They end at the
+//! first failure.
 
 use std::{collections::BTreeSet, slice};
 
@@ -18,7 +19,7 @@ use super::{Begun, CHANGE_FAILED, Rollout, Waits, wait_gone};
 use crate::{
     format::Contents,
     plan::{
-        Line, calls, counted,
+        Line, bounds, calls, counted,
         diff::{Compared, compare},
         lines::placed,
         prune, service, update,
@@ -326,7 +327,10 @@ impl Steps<'_> {
         let _turn = self.waits.turn().await;
         let session = self.session.anew(&drop);
         let stated = &self.stated[self.stated.partition_point(|it| it.stated.name < *name)];
-        let now = Box::pin(compare(&session, stated, *options)).await?;
+        let mut now = Box::pin(compare(&session, stated, *options)).await?;
+        if work.fleet.final_bounds.is_some() && work.awaits_prune() {
+            now.fleet.bounds.clone_from(&work.fleet.fleet.bounds);
+        }
         let has_all =
             now.missing.is_empty() && now.refused().next().is_none() && now.switched.is_empty();
         if has_all && update::rehearse(&session, &now).await?.is_empty() {
@@ -343,8 +347,8 @@ impl Steps<'_> {
     /// to delete anything.
     pub(super) async fn settle(&self, work: &mut Work<'_>, prunes: bool) -> Result<(), Refusal> {
         let fleet = work.fleet;
-        // Only success allows a deletion, so a run that deletes must see the result.
-        let must_wait = !self.rollout.no_wait || prunes;
+        // Only success allows a deletion or smaller bounds, so such a run must see the result.
+        let must_wait = !self.rollout.no_wait || prunes || fleet.final_bounds.is_some();
         self.await_changes(work, must_wait)
             .await
             .map_err(|it| Refusal { text: it.text + &left_out_by_change(fleet), ..it })?;
@@ -368,7 +372,9 @@ impl Steps<'_> {
                 fleet.name
             ));
         }
-        if self.rollout.prune_each_fleet && work.awaits_prune() {
+        if !work.awaits_prune() {
+            bounds::set_final(self.session, fleet).await?;
+        } else if self.rollout.prune_each_fleet {
             self.confirm(work).await?;
             self.prune(work).await?;
         }
@@ -382,9 +388,9 @@ impl Steps<'_> {
         }
         let deleted = prune::ask(self.session, work.fleet).await?;
         work.taken.extend([Kind::DeleteAgent, Kind::DeleteSchedule]);
-        if !self.rollout.no_wait {
+        if !self.rollout.no_wait || work.fleet.final_bounds.is_some() {
             wait_gone(self.waits, &deleted).await?;
         }
-        Ok(())
+        Ok(bounds::set_final(self.session, work.fleet).await?)
     }
 }

@@ -285,6 +285,7 @@ impl FleetEntry {
             name: String::new(),
             agents: 0,
             create_time: None,
+            unique_id: String::new(),
             revision: 0,
             home: self.home.or(present.home),
             bounds: self.bounds.clone().map(Into::into).or_else(|| present.bounds.clone()),

@@ -107,6 +107,13 @@ impl Digests {
         Self { by_fleet, parts: BTreeMap::new() }
     }
 
+    /// Makes the digests differ from those of equal manifests with another key.
+    pub(crate) fn tie_to(&mut self, key: &str) {
+        for own in self.by_fleet.values_mut() {
+            *own = digest([&own.to_be_bytes(), key.as_bytes()]);
+        }
+    }
+
     /// Claims only the stated parts of the fleets, so that other manifests can state other parts.
     pub(crate) fn claim_only_parts(&mut self, fleets: &[Contents]) {
         let mut room: usize = CLAIM_CALL_PARTS_MAX;

@@ -12,7 +12,7 @@ use fleet_client::{
 use fleet_proto::{
     convert::{files::reference, models::parse_models},
     v1::{
-        Agent, AgentSpec, Fleet, ManifestStep,
+        Agent, AgentSpec, Fleet, FleetBounds, ManifestStep,
         agent::{DesiredState, State},
         agent_condition::Reason,
     },
@@ -49,6 +49,10 @@ pub struct Compared {
     pub name: String,
     /// The fleet as the manifest states it.
     pub fleet: Fleet,
+    /// The bounds that the fleet has in the cluster.
+    pub present_bounds: Option<FleetBounds>,
+    /// The stated bounds, if they must wait for the other steps. `fleet` then has wider ones.
+    pub final_bounds: Option<FleetBounds>,
     /// True if the cluster has a fleet of that name.
     pub exists: bool,
     /// Agents of the manifest that do not exist yet.
@@ -96,6 +100,11 @@ impl Compared {
             Some(line) => format!("{}, line {line}", self.file),
             None => self.file.clone(),
         }
+    }
+
+    /// Returns the names within the fleet of the agents that `--prune` deletes.
+    pub(crate) fn pruned_agents(&self) -> impl Iterator<Item = &str> {
+        self.unstated.iter().filter(|_| self.options.prune.is_some()).map(|name| last(name))
     }
 
     /// Returns the specifications of all agents that the manifest states, with their names.
@@ -209,9 +218,9 @@ impl Compared {
         let present = there.spec.clone().unwrap_or_default();
         let mut spec = stated.spec.clone().unwrap_or_default();
         same_text(&mut spec.config_json, &present.config_json);
+        crate::words::bots::keep_edits(note, &there, &mut spec, self.options.reset);
         warn_of_lost_limits(note, &display_agent(&there.name), &self.fleet, &present, &spec);
         crate::words::bots::warn_of_changes(note, &display_agent(&there.name), &present, &spec);
-        crate::words::bots::warn_of_overwritten_edits(note, &there, &spec);
         // Another default of the fleet or the runtime concerns only new agents.
         if spec.ports == 0 {
             spec.ports = present.ports;
@@ -240,12 +249,10 @@ pub(crate) async fn compare(
 ) -> Result<Compared> {
     let Contents { stated, sets, of_fleet, of_agents } = contents;
     let found = find_fleet(session.client, &stated.name).await?;
-    let mut there: BTreeMap<String, Agent> = if found.is_some() {
-        let agents = session.list_agents(&stated.name).await?.into_iter();
-        agents.map(|agent| (display_agent(&agent.name), agent)).collect()
-    } else {
-        BTreeMap::new()
-    };
+    let agents =
+        if found.is_some() { session.list_agents(&stated.name).await? } else { Vec::new() };
+    let mut there: BTreeMap<String, Agent> =
+        agents.into_iter().map(|agent| (display_agent(&agent.name), agent)).collect();
     let present = found.clone().unwrap_or_default();
     let mut compared = Compared {
         options,
@@ -257,6 +264,7 @@ pub(crate) async fn compare(
         lines: stated.entry.lines.clone(),
         name: stated.name.clone(),
         exists: found.is_some(),
+        present_bounds: present.bounds.clone(),
         sets: Sets::new(sets.clone()),
         fleet: if options.reset {
             unstated::reset(&stated.entry, &present)

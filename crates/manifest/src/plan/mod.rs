@@ -3,6 +3,7 @@
 //! [`plan`] asks the cluster for a dry run of the whole manifest, and collects all faults.
 
 mod at_stake;
+pub(crate) mod bounds;
 pub(crate) mod claims;
 pub(crate) mod diff;
 pub(crate) mod lines;
@@ -58,6 +59,7 @@ const FAULTS_SHOWN_MAX: usize = 100;
 
 /// The options that `plan` and `apply` share.
 #[derive(Clone, Copy, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Options {
     /// True if agents are created even if not all would fit after the loss of the largest node.
     pub allow_overcommit: bool,
@@ -67,6 +69,10 @@ pub struct Options {
     pub reset: bool,
     /// True if stopped changes are resumed, and parked agents restarted.
     pub retry: bool,
+    /// True if new fleets take over the remains of deleted fleets of their names.
+    pub adopt: bool,
+    /// True if the manifests may only create their fleets.
+    pub if_absent: bool,
 }
 
 /// Result of the dry run.
@@ -108,6 +114,7 @@ pub(crate) fn calls(all: &[impl Borrow<Compared>], bytes_max: usize) -> Vec<Vec<
             fleet_id: compared.name.clone(),
             fleet: Some(compared.fleet.clone()),
             requests: Vec::new(),
+            adopt: compared.options.adopt,
         };
         let fleet_bytes = empty.encoded_len() + 2 * compared.sets.bytes() + BESIDE;
         let fleet_unpacked: usize = 2 * compared.sets.unpacked_bytes();
@@ -184,7 +191,7 @@ async fn rehearse_updates(
         if !it.exists {
             continue;
         }
-        match update::rehearse(session, it).await {
+        match bounds::rehearse(session, it).await {
             Ok(update) => {
                 // The change restarts these agents itself.
                 it.retried.retain(|name| {
@@ -375,6 +382,19 @@ impl Rehearsal {
         prune::count(&self.compared)
     }
 
+    /// Fails if the manifests may only create fleets, and a fleet exists that is not their own.
+    pub(crate) fn check_absent(&self, is_own: impl Fn(&str) -> bool) -> Result<(), Refusal> {
+        let taken = self.compared.iter().find(|it| it.exists && !is_own(&it.name));
+        let Some(Compared { name, .. }) = taken.filter(|_| self.options.if_absent) else {
+            return Ok(());
+        };
+        let text = format!(
+            "fleet {name} exists, and this apply may only create fleets: choose another name \
+             [FLEET_EXISTS]"
+        );
+        Err(Refusal::new(Code::AlreadyExists, "FLEET_EXISTS", text).with("subject", name.clone()))
+    }
+
     /// Returns all reasons why the manifests cannot be applied, as one error.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         let differences = self.compared.iter().flat_map(|it| {
@@ -459,6 +479,7 @@ pub async fn plan(session: &Session<'_>, stated: &[Contents], options: Options) 
     let claims = digests.claims(session, None, "").await?;
     claims.tell(session);
     let rehearsal = Box::pin(rehearse_all(session, stated, options)).await?;
+    rehearsal.check_absent(|_| false)?;
     prune::check(&rehearsal.compared, options.prune)?;
     let unstated_values =
         rehearsal.compared.iter().flat_map(|it| it.unstated_values.clone()).collect();

@@ -15,7 +15,7 @@ use fleet_types::limits::{AGENTS_PER_PLAN_MAX, MESSAGE_BYTES_MAX};
 use prost::Message as _;
 use tonic::Status;
 
-use super::diff::Compared;
+use super::{bounds, diff::Compared};
 use crate::{
     keys::key_of,
     refusal::{Refusal, why},
@@ -117,6 +117,26 @@ pub(crate) async fn rehearse(session: &Session<'_>, compared: &Compared) -> Resu
     Ok(update)
 }
 
+/// Fails unless the agents are within the stated bounds once the whole manifest is in force.
+pub(super) async fn check_end_state(
+    session: &Session<'_>,
+    compared: &Compared,
+) -> Result<(), Status> {
+    let named = |(id, agent): &(String, Agent)| Agent {
+        name: format!("fleets/{}/agents/{id}", compared.name),
+        ..agent.clone()
+    };
+    let agents = compared.existing.iter().cloned().chain(compared.missing.iter().map(named));
+    let request = UpdateFleetAndAgentsRequest {
+        // A leader of the last release ignores the next field, and must change nothing either.
+        validate_only: true,
+        check_end_state: true,
+        pruned_agent_ids: compared.pruned_agents().map(Into::into).collect(),
+        ..request(compared, agents.collect())
+    };
+    call(session, request).await.map(drop)
+}
+
 /// Changes a fleet and its agents. Returns the numbers of the changes that this begins.
 ///
 /// # Errors
@@ -141,8 +161,9 @@ pub(crate) async fn carry_out(
             begun.push(answer.change_number);
         }
     }
-    if !fleet_fields.is_empty() {
-        let keys: Vec<String> = fleet_fields.iter().map(|field| key_of(field)).collect();
+    let is_done = |field: &&String| *field != bounds::FIELD || compared.final_bounds.is_none();
+    let keys: Vec<String> = fleet_fields.iter().filter(is_done).map(|it| key_of(it)).collect();
+    if !keys.is_empty() {
         session.progress(format!("fleet {} changed: {}", compared.name, keys.join(", ")));
     }
     for effect in effects.values() {

@@ -67,17 +67,64 @@ pub(crate) fn working_bot(agent: &Agent) -> Option<&Bot> {
     agent.spec_in_force.as_ref().filter(|_| has_stopped).or(agent.spec.as_ref())?.bot.as_ref()
 }
 
-/// Warns of each value that the owner of a bot has written, and that a manifest replaces.
-pub(crate) fn warn_of_overwritten_edits(note: Note<'_>, present: &Agent, stated: &AgentSpec) {
+/// Returns whether the owner's audience would open the tools of a stated bot to more people.
+fn opens_tools(owners: &Bot, stated: &Bot) -> bool {
+    owners.audience() > stated.audience() && !(stated.allow.is_empty() && stated.tools.is_empty())
+}
+
+/// Gives a stated bot the values that its owner has written, unless the manifest has changed their
+/// keys since, or is to `reset` them. Says what becomes of each value.
+pub(crate) fn keep_edits(note: Note<'_>, present: &Agent, stated: &mut AgentSpec, reset: bool) {
     let Some(old) = working_bot(present) else { return };
+    let agent: String = display_agent(&present.name);
     for name in &present.owner_edited_keys {
         let Some(key) = OwnerKey::named(name) else { continue };
-        if stated.bot.as_ref().is_none_or(|new| key.digest(new) != key.digest(old)) {
+        if stated.bot.as_ref().is_some_and(|new| key.digest(new) == key.digest(old)) {
+            continue;
+        }
+        let is_kept = |new: &Bot| {
+            // Without a digest nobody knows the manifest's earlier value, so the edit stays.
+            let replaced = present.replaced_digests.get(name);
+            let is_changed = replaced.is_some_and(|it| *it != key.digest(new));
+            !(reset || is_changed || key == OwnerKey::Audience && opens_tools(old, new))
+        };
+        if let Some(new) = stated.bot.as_mut().filter(|it| is_kept(it)) {
+            key.copy(old, new);
             note(format!(
-                "warning: the owner of {} has edited `bot.{name}`, and the manifest overwrites \
-                 that edit; to keep it, add {name} to `bot.leave_to_owner`",
-                display_agent(&present.name)
+                "the owner of {agent} has edited `bot.{name}`, and that edit stays; --reset \
+                 overwrites it"
             ));
+        } else {
+            note(format!(
+                "warning: the owner of {agent} has edited `bot.{name}`, and the manifest \
+                 overwrites that edit; to keep it, add {name} to `bot.leave_to_owner`"
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::v1::bot::Audience;
+
+    use super::*;
+
+    #[test]
+    fn a_kept_audience_gets_no_tool_that_the_manifest_gives_a_smaller_one() {
+        let spec = |audience: Audience, allow: &[&str]| {
+            let allow = allow.iter().map(|it| (*it).into()).collect();
+            let bot = Bot { audience: audience.into(), allow, ..Bot::default() };
+            AgentSpec { bot: Some(bot), ..AgentSpec::default() }
+        };
+        let present = Agent {
+            spec: Some(spec(Audience::Everyone, &[])),
+            owner_edited_keys: vec!["audience".into()],
+            ..Agent::default()
+        };
+        for (allow, expected) in [(&[][..], Audience::Everyone), (&["shell"], Audience::Invited)] {
+            let mut stated = spec(Audience::Invited, allow);
+            keep_edits(&drop, &present, &mut stated, false);
+            assert_eq!(stated, spec(expected, allow));
         }
     }
 }

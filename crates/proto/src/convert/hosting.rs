@@ -1,5 +1,7 @@
 //! Reads an operator's texts for owners, and names the keys of a bot that an owner edits.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use fleet_types::{letters::steers_terminal, limits::NOTICE_BYTES_MAX};
 use tonic::Status;
 
@@ -62,7 +64,7 @@ impl OwnerKey {
     /// Returns the digest of this key with its value. Records store such digests, so the
     /// computation must not change.
     pub fn digest(self, bot: &Bot) -> String {
-        let mut guests = std::collections::BTreeSet::new();
+        let mut guests = BTreeSet::new();
         let value: &str = match self {
             Self::Persona => &bot.persona,
             Self::Apology => &bot.apology,
@@ -75,6 +77,17 @@ impl OwnerKey {
         };
         let parts = [self.as_str(), value].into_iter().chain(guests.into_iter().flatten());
         files::digest(parts.map(str::as_bytes))
+    }
+
+    /// Returns the entry of an agent's `owner_digests` that notes the operator's value of this key,
+    /// which an owner replaces. Records store such entries, too.
+    pub fn note_replaced(self, bot: &Bot) -> String {
+        format!("{}={}", self.as_str(), self.digest(bot))
+    }
+
+    /// Returns the digest in an entry of [`OwnerKey::note_replaced`] for this key.
+    pub fn replaced_in(self, entry: &str) -> Option<&str> {
+        entry.strip_prefix(self.as_str())?.strip_prefix('=')
     }
 
     /// Copies the value of this key from one bot to another.
@@ -103,4 +116,13 @@ pub(super) fn owner_edited_keys(agent: &fleet_core::Agent) -> Vec<String> {
     let edited =
         OwnerKey::ALL.into_iter().filter(|it| edits.owner_digests.contains(&it.digest(&bot)));
     edited.map(|key| key.as_str().into()).collect()
+}
+
+/// Returns the digests of the operator's values that the owner of a bot has replaced, by key.
+pub(super) fn replaced_digests(agent: &fleet_core::Agent) -> BTreeMap<String, String> {
+    let replaced = |name: String| {
+        let (key, entries) = (OwnerKey::named(&name)?, &agent.edits.as_ref()?.owner_digests);
+        Some((name, entries.iter().find_map(|it| key.replaced_in(it))?.to_owned()))
+    };
+    owner_edited_keys(agent).into_iter().filter_map(replaced).collect()
 }

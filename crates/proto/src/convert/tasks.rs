@@ -101,7 +101,7 @@ pub fn task(state: &State, task: &Task) -> v1::Task {
         approve_time: task.approval.as_ref().map(|it| timestamp(it.at)),
         tool: if task.is_call() { task.terms.title.to_string() } else { String::new() },
         state_message: words.into(),
-        submitter: task.terms.submitter.clone(),
+        submitter: task.terms.submitter_name().into(),
         title: task.terms.title.to_string(),
         usage: task.usage.as_deref().copied().map(Into::into),
         result_cut: task.is_cut,

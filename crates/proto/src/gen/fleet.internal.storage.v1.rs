@@ -1927,6 +1927,9 @@ pub struct FleetRecord {
     /// Model routes and the budget. Absent if there are none.
     #[prost(message, optional, tag = "200")]
     pub models: ::core::option::Option<Models>,
+    /// Revision of the creation; 0 under rules before 14.
+    #[prost(uint64, tag = "1420")]
+    pub born: u64,
 }
 impl ::prost::Name for FleetRecord {
     const NAME: &'static str = "FleetRecord";
@@ -3739,6 +3742,10 @@ pub struct GrantRecord {
     /// The people who log in; absent for a grant with a token.
     #[prost(message, optional, tag = "440")]
     pub login: ::core::option::Option<GrantLogin>,
+    /// Id under which the holder's tasks and sessions are stored; empty if they are stored under the
+    /// name alone. Since rules 14.
+    #[prost(string, tag = "1420")]
+    pub space: ::prost::alloc::string::String,
 }
 impl ::prost::Name for GrantRecord {
     const NAME: &'static str = "GrantRecord";
@@ -4318,6 +4325,9 @@ pub struct TenancyRecord {
     /// The guests that the fleet's bots have erased, the oldest first. Since rules 13.
     #[prost(message, repeated, tag = "1300")]
     pub erased: ::prost::alloc::vec::Vec<ErasedGuest>,
+    /// Unique id of the deleted fleet whose remains the name has; empty for none. Since rules 14.
+    #[prost(string, tag = "1420")]
+    pub left_by: ::prost::alloc::string::String,
 }
 impl ::prost::Name for TenancyRecord {
     const NAME: &'static str = "TenancyRecord";
@@ -5103,6 +5113,9 @@ pub struct Command {
     /// For a step of an apply, the revision at which the apply held its claims. Since rules 12.
     #[prost(uint64, optional, tag = "1203")]
     pub planned_at: ::core::option::Option<u64>,
+    /// Unique ids of the fleets, agents and grants that must exist. Since rules 14.
+    #[prost(string, repeated, tag = "1420")]
+    pub if_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
@@ -5752,6 +5765,9 @@ pub struct CreateFleet {
     /// Model routes and the budget. Absent if there are none.
     #[prost(message, optional, tag = "200")]
     pub models: ::core::option::Option<Models>,
+    /// True if the fleet takes over the remains of a deleted fleet. Since rules 14.
+    #[prost(bool, tag = "1420")]
+    pub adopts: bool,
 }
 impl ::prost::Name for CreateFleet {
     const NAME: &'static str = "CreateFleet";
@@ -6639,6 +6655,9 @@ pub struct CreateGrant {
     /// Lifetime in milliseconds; 0 for no end.
     #[prost(uint64, tag = "2")]
     pub ttl_ms: u64,
+    /// True if the grant replaces the grant of its name, and keeps its space. Since rules 14.
+    #[prost(bool, tag = "1420")]
+    pub renews: bool,
 }
 impl ::prost::Name for CreateGrant {
     const NAME: &'static str = "CreateGrant";

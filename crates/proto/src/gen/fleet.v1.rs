@@ -1191,6 +1191,11 @@ pub struct Fleet {
     /// 500 bytes, which the page shows. May be empty.
     #[prost(string, tag = "831")]
     pub contact: ::prost::alloc::string::String,
+    /// Opaque id that no other fleet ever has, even under the same name. Output only.
+    ///
+    /// A call with this id in the metadata `fleet-if-id` reaches no later fleet of this name.
+    #[prost(string, tag = "1420")]
+    pub unique_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Fleet {
     const NAME: &'static str = "Fleet";
@@ -1303,6 +1308,10 @@ pub struct CreateFleetRequest {
     /// The server carries out a request only once, however often it is sent with the same key.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// If true, the fleet takes over the HOMEs, secrets, tasks and other remains of a deleted fleet of
+    /// this name, but not its grants. Otherwise remains fail the call with FLEET_HAS_REMAINS.
+    #[prost(bool, tag = "1420")]
+    pub adopt: bool,
 }
 impl ::prost::Name for CreateFleetRequest {
     const NAME: &'static str = "CreateFleetRequest";
@@ -1366,6 +1375,12 @@ pub struct GetFleetResponse {
     /// Amounts that count towards `fleet.bounds`, without `priority` and `network`.
     #[prost(message, optional, tag = "450")]
     pub bounds_used: ::core::option::Option<FleetBounds>,
+    /// Beginning of the suspension. Absent unless the fleet is suspended.
+    #[prost(message, optional, tag = "1420")]
+    pub suspend_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// The operator's text about the suspension.
+    #[prost(string, tag = "1421")]
+    pub suspend_message: ::prost::alloc::string::String,
 }
 impl ::prost::Name for GetFleetResponse {
     const NAME: &'static str = "GetFleetResponse";
@@ -1378,7 +1393,7 @@ impl ::prost::Name for GetFleetResponse {
     }
 }
 /// Request for FleetService.ListFleets.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct ListFleetsRequest {
     /// Largest number of fleets to return, at most 1000. 0 stands for 500. A page can hold fewer
@@ -1388,6 +1403,12 @@ pub struct ListFleetsRequest {
     /// Empty for the first page; afterwards `next_page_token` of the previous response.
     #[prost(string, tag = "2")]
     pub page_token: ::prost::alloc::string::String,
+    /// Labels that a fleet must have, with these values. Empty matches every fleet.
+    #[prost(btree_map = "string, string", tag = "1420")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ListFleetsRequest {
     const NAME: &'static str = "ListFleetsRequest";
@@ -1447,12 +1468,15 @@ impl ::prost::Name for DeleteFleetRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct DeleteFleetResponse {
-    /// Ids of the grants that still name the fleet.
+    /// Ids of the grants that still name the fleet. Empty once all voters are upgraded from 0.7.0.
     #[prost(string, repeated, tag = "1")]
     pub grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Ids of the fleet's secrets, which are still stored.
     #[prost(string, repeated, tag = "2")]
     pub secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Ids of the grants that have lost the fleet. Empty in the response to a repeated request.
+    #[prost(string, repeated, tag = "1420")]
+    pub ended_grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for DeleteFleetResponse {
     const NAME: &'static str = "DeleteFleetResponse";
@@ -1935,7 +1959,8 @@ pub mod fleet_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Deletes a fleet. The server refuses to delete a fleet that has agents.
+        /// Deletes a fleet, and takes it out of all grants. The server refuses to delete a fleet that has
+        /// agents. HOMEs, secrets and tasks remain until PurgeFleet, or until a new fleet adopts them.
         pub async fn delete_fleet(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteFleetRequest>,
@@ -2056,7 +2081,8 @@ pub mod fleet_service_server {
             tonic::Response<super::ListFleetsResponse>,
             tonic::Status,
         >;
-        /// Deletes a fleet. The server refuses to delete a fleet that has agents.
+        /// Deletes a fleet, and takes it out of all grants. The server refuses to delete a fleet that has
+        /// agents. HOMEs, secrets and tasks remain until PurgeFleet, or until a new fleet adopts them.
         async fn delete_fleet(
             &self,
             request: tonic::Request<super::DeleteFleetRequest>,
@@ -4768,6 +4794,18 @@ pub struct Agent {
     /// if the agent or its runtime has no setting for a model. Set by the server.
     #[prost(message, optional, tag = "440")]
     pub model_properties: ::core::option::Option<ModelProperties>,
+    /// Opaque id that no other agent ever has, even under the same name. Output only.
+    ///
+    /// A call with this id in the metadata `fleet-if-id` reaches no later agent of this name.
+    #[prost(string, tag = "1420")]
+    pub unique_id: ::prost::alloc::string::String,
+    /// For each of `owner_edited_keys`, a digest of the operator's value that the owner has replaced.
+    /// Edits under release 0.7.0 have none. Output only.
+    #[prost(btree_map = "string, string", tag = "1421")]
+    pub replaced_digests: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// True while the agent has no node because no node has a HOME with which the agent may start.
     /// HomeService.AcceptHome ends the wait. Output only.
     #[prost(bool, tag = "30")]
@@ -6392,6 +6430,9 @@ pub struct PlannedFleet {
     /// entry.
     #[prost(message, repeated, tag = "3")]
     pub requests: ::prost::alloc::vec::Vec<CreateAgentRequest>,
+    /// As in CreateFleetRequest.
+    #[prost(bool, tag = "1420")]
+    pub adopt: bool,
 }
 impl ::prost::Name for PlannedFleet {
     const NAME: &'static str = "PlannedFleet";
@@ -19755,6 +19796,13 @@ pub struct UpdateFleetAndAgentsRequest {
     /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
+    /// If true, the server changes nothing, and only checks whether the agents would be within
+    /// `fleet.bounds` once all changes have finished. `agents` may then name new agents, too.
+    #[prost(bool, tag = "1420")]
+    pub check_end_state: bool,
+    /// For `check_end_state`: last parts of the names of the agents that will be deleted.
+    #[prost(string, repeated, tag = "1421")]
+    pub pruned_agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsRequest {
     const NAME: &'static str = "UpdateFleetAndAgentsRequest";
@@ -26902,6 +26950,11 @@ pub struct Grant {
     /// Group whose members log in, as in CreateGrantRequest.
     #[prost(string, tag = "441")]
     pub login_group: ::prost::alloc::string::String,
+    /// Opaque id that no other grant ever has, even under the same name.
+    ///
+    /// A call with this id in the metadata `fleet-if-id` reaches no later grant of this name.
+    #[prost(string, tag = "1420")]
+    pub unique_id: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Grant {
     const NAME: &'static str = "Grant";
@@ -26952,6 +27005,10 @@ pub struct CreateGrantRequest {
     /// Like `login_email`, for all members of a group at the login provider.
     #[prost(string, tag = "441")]
     pub login_group: ::prost::alloc::string::String,
+    /// If true, the grant replaces the present or expired grant of this name, and keeps its tasks and
+    /// sessions. The earlier token stops working. Otherwise a grant begins without tasks and sessions.
+    #[prost(bool, tag = "1420")]
+    pub renew: bool,
 }
 impl ::prost::Name for CreateGrantRequest {
     const NAME: &'static str = "CreateGrantRequest";
@@ -29433,6 +29490,12 @@ pub struct PlanManifestRequest {
     /// As in ApplyManifestRequest.
     #[prost(bool, tag = "6")]
     pub retry: bool,
+    /// As in ApplyManifestRequest.
+    #[prost(bool, tag = "1420")]
+    pub adopt: bool,
+    /// As in ApplyManifestRequest.
+    #[prost(bool, tag = "1421")]
+    pub if_absent: bool,
 }
 impl ::prost::Name for PlanManifestRequest {
     const NAME: &'static str = "PlanManifestRequest";
@@ -29532,6 +29595,13 @@ pub struct ApplyManifestRequest {
     /// `steps`. A manifest that the dry run refuses still fails the call.
     #[prost(bool, tag = "14")]
     pub return_failures: bool,
+    /// As in CreateFleetRequest, for each fleet that the call creates.
+    #[prost(bool, tag = "1420")]
+    pub adopt: bool,
+    /// If true, the call fails with FLEET_EXISTS if one of its fleets exists, unless an earlier call
+    /// with this `request_id` has created that fleet.
+    #[prost(bool, tag = "1421")]
+    pub if_absent: bool,
 }
 impl ::prost::Name for ApplyManifestRequest {
     const NAME: &'static str = "ApplyManifestRequest";
@@ -29634,6 +29704,9 @@ pub struct FleetResult {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// `Fleet.unique_id` of the fleet that has got the manifest; empty if there is none.
+    #[prost(string, tag = "1420")]
+    pub unique_id: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `FleetResult`.
 pub mod fleet_result {
@@ -29789,7 +29862,7 @@ impl ::prost::Name for ClaimFleetsResponse {
     }
 }
 /// The right of one manifest to write a fleet.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct FleetClaim {
     /// True if the manifest with the stated digest has the right.
@@ -29812,6 +29885,12 @@ pub struct FleetClaim {
     /// `since_revision` counts.
     #[prost(uint64, optional, tag = "6")]
     pub parts_revision: ::core::option::Option<u64>,
+    /// `Fleet.unique_id`; empty if the fleet does not exist.
+    #[prost(string, tag = "1420")]
+    pub unique_id: ::prost::alloc::string::String,
+    /// True if the fleet was created under the present right.
+    #[prost(bool, tag = "1421")]
+    pub created_under_claim: bool,
 }
 impl ::prost::Name for FleetClaim {
     const NAME: &'static str = "FleetClaim";

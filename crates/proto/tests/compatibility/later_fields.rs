@@ -42,7 +42,8 @@ fn later_fields_of(message: &str) -> Vec<String> {
     let known = fields_of(&pool(RELEASED), message);
     fields_of(&pool(DESCRIPTORS), message)
         .into_keys()
-        .filter(|it| !known.contains_key(it))
+        // Only the server sets the id.
+        .filter(|it| !known.contains_key(it) && it != "fleet.v1.Fleet.unique_id")
         .collect()
 }
 
@@ -58,7 +59,8 @@ fn assert_survives<M: Name + Default + PartialEq + Debug>() {
     let name: String = M::full_name();
     let present: MessageDescriptor = pool(DESCRIPTORS).get_message_by_name(&name).expect(&name);
     let mut whole = filled(&present, 0);
-    // Only the server sets this copy of the fleet.
+    // Only the server sets this copy of the fleet, and the id.
+    whole.clear_field_by_name("unique_id");
     whole.clear_field_by_name("in_force");
     let stored: M = whole.transcode_to().expect(&name);
     let known = pool(RELEASED).get_message_by_name(&name).expect(&name);

@@ -21,6 +21,7 @@ pub fn record() -> Record {
         nodes: [NodeId(5)].into(),
         suspension: None,
         billed_as: "shop-purged-3".parse().ok(),
+        left_by: None,
     })
 }
 

@@ -35,6 +35,7 @@ pub fn operations_with_bundles() -> Vec<Op> {
         secrets: Vec::new(),
         shared,
         models: core::model::Models::default(),
+        adopts: false,
     });
     let store = Op::StoreBundles(core::commands::StoreBundles { bundles: vec![bundle()] });
     specs.map(create_agent).into_iter().chain([create_fleet, store, store_compressed()]).collect()
@@ -121,6 +122,7 @@ pub fn operations() -> Vec<Op> {
             priority: 4,
             secrets: secrets(),
             models: core::model::Models::default(),
+            adopts: false,
         }),
         Op::DeleteFleet(core::DeleteFleet { fleet: fleet.clone() }),
         Op::CreateAgents(core::CreateAgents {
@@ -167,6 +169,7 @@ pub fn operations() -> Vec<Op> {
                 priority: 4,
                 secrets: Vec::new(),
                 models: core::model::Models::default(),
+                adopts: false,
             }],
             agents: vec![(
                 "shop".parse().unwrap(),
@@ -386,6 +389,7 @@ pub fn operations_with_one_new_field() -> Vec<Op> {
             priority: 0,
             secrets,
             models: core::model::Models::default(),
+            adopts: false,
         })
     };
     let fleets = [(wants(), Vec::new()), (old_wants.clone(), secrets()), (old_wants, Vec::new())];

@@ -22,7 +22,7 @@ pub fn operations() -> Vec<Op> {
     };
     let create = |subject| {
         let login = Some(GrantLogin { subject, sessions: vec![session.clone()] });
-        Op::CreateGrant(CreateGrant { grant: Grant { login, ..grant() }, ttl_ms: 0 })
+        Op::CreateGrant(CreateGrant { grant: Grant { login, ..grant() }, ttl_ms: 0, renews: false })
     };
     let place = SealedPlace::Site(SitePart::Certificate);
     let values = vec![Resealed { place, previous_tag: vec![7], sealed: vec![8] }];

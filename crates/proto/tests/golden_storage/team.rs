@@ -19,6 +19,7 @@ use super::{agent, spec};
 
 pub fn grant() -> Grant {
     Grant {
+        space: None,
         name: "app".parse().unwrap(),
         id: "0123456789ab".parse().unwrap(),
         secret_sha256: [7; 32],
@@ -134,7 +135,7 @@ pub fn operations() -> Vec<Op> {
         Some(operation)
     });
     let new = [
-        Op::CreateGrant(CreateGrant { grant: grant(), ttl_ms: 94 }),
+        Op::CreateGrant(CreateGrant { grant: grant(), ttl_ms: 94, renews: false }),
         Op::RevokeGrant(RevokeGrant { name: grant().name }),
         Op::EndCertificates(EndCertificates),
         Op::RecordAccess(RecordAccess),
@@ -155,7 +156,11 @@ pub fn operations() -> Vec<Op> {
 }
 
 fn owner() -> Op {
-    Op::CreateGrant(CreateGrant { grant: Grant { role: GrantRole::Owner, ..grant() }, ttl_ms: 0 })
+    Op::CreateGrant(CreateGrant {
+        grant: Grant { role: GrantRole::Owner, ..grant() },
+        ttl_ms: 0,
+        renews: false,
+    })
 }
 
 pub fn fleet_without_repeats() -> Option<Record> {

@@ -318,14 +318,15 @@ fn may_be_command(text: &str, role: GrantRole) -> bool {
 
 /// Keeps a message of the role caller or owner out of the sessions and replies of others, and from
 /// being read as a command.
-fn set_apart(message: &mut SendMessageRequest, caller: &str, role: GrantRole) {
-    message.session = SessionName::of_message(&message.session).within_grant(caller).into();
+fn set_apart(message: &mut SendMessageRequest, caller: &Caller) {
+    let sender: String = caller.sender();
+    message.session = SessionName::of_message(&message.session).within_grant(&sender).into();
     message.request_id =
-        const_hex::encode(Sha256::digest(format!("{caller} {}", message.request_id)));
+        const_hex::encode(Sha256::digest(format!("{sender} {}", message.request_id)));
     message.no_commands = true;
     // `no_commands` covers only the signs that the runtime's definition names.
-    if may_be_command(&message.text, role) {
-        message.text = format!("Message from {caller}:\n{}", message.text);
+    if may_be_command(&message.text, caller.role()) {
+        message.text = format!("Message from {}:\n{}", caller.name_with_person(), message.text);
     }
 }
 
@@ -449,7 +450,7 @@ impl AccessService for Agents {
         if let Some(caller) = extensions.get::<Caller>()
             && matches!(caller.role(), GrantRole::Caller | GrantRole::Owner)
         {
-            set_apart(&mut message, &caller.name_with_person(), caller.role());
+            set_apart(&mut message, caller);
         }
         let role: Option<GrantRole> = extensions.get::<Caller>().map(Caller::role);
         let response: Response<Answers<SendMessageResponse>> = if hops(headers.as_ref()) > 0 {

@@ -202,6 +202,7 @@ impl Restore {
                 audit: None,
                 by_admin: false,
                 planned_at: None,
+                if_ids: Vec::new(),
             };
             apply(&mut state, how.revision.0, &command).expect("the backup has a cluster");
         }

@@ -46,6 +46,7 @@ impl World {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         apply(&mut self.state, self.log.applied, &command).ok()
     }

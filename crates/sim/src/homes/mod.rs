@@ -153,6 +153,7 @@ impl World {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         if apply(&mut self.state, self.entries, &command).is_err() {
             return;

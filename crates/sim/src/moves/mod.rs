@@ -174,6 +174,7 @@ impl World {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         let refusal = apply(&mut self.state, self.entries, &command).err();
         let is_drain: bool = matches!(command.operation, Operation::SetSchedulable(_));

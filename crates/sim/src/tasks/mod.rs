@@ -134,6 +134,7 @@ impl World {
             audit: None,
             by_admin: true,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         apply(&mut self.state, self.entries, &command).map(drop)
     }

@@ -58,6 +58,7 @@ fn apply(rules: u32, state: &mut State, index: u64, operation: Operation) -> Opt
         audit: None,
         by_admin: false,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     apply_by(rules, state, index, &command).ok().map(drop)
 }

@@ -423,6 +423,7 @@ async fn store_without_fleet_config(bed: &Testbed) {
         audit: None,
         by_admin: true,
         planned_at: None,
+        if_ids: Vec::new(),
     };
     let results = raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap();
     assert!(results[0].is_ok(), "{results:?}");

@@ -108,7 +108,9 @@ fn only_an_admin_changes_budget_routes_and_keys_or_the_fleet_itself() {
         assert_eq!(why(fleets.delete_fleet(delete.clone()).await), "BOUND_NEEDS_ADMIN");
         let left =
             FleetServiceClient::new(bed.admin()).delete_fleet(delete).await.unwrap().into_inner();
-        assert_eq!([left.grant_ids, left.secret_ids], [["dev"], ["key"]]);
+        assert_eq!([left.ended_grant_ids, left.secret_ids], [["dev"], ["key"]]);
+        let again = bed.grant("dev", GrantRole::Deployer, &["f"]).await;
+        let mut fleets = FleetServiceClient::new(bed.node(1).with_token(&again));
         assert_eq!(why(fleets.create_fleet(creation(Fleet::default())).await), "BOUND_NEEDS_ADMIN");
     });
 }
@@ -127,7 +129,8 @@ fn agents_get_the_defaults_and_a_plan_knows_the_bounds_of_its_manifest() {
 
         let plan = async |fleet| {
             let requests = vec![agent_request("f/b", |_| {})];
-            let fleets = vec![v1::PlannedFleet { fleet_id: "f".into(), fleet, requests }];
+            let fleets =
+                vec![v1::PlannedFleet { fleet_id: "f".into(), fleet, requests, adopt: false }];
             bed.agents().plan_agents(v1::PlanAgentsRequest { fleets, ..Default::default() }).await
         };
         assert_eq!(why(plan(None).await), "agents");

@@ -24,6 +24,7 @@ use tokio::{
 };
 
 use crate::http_api::{assert_has, chat, open_shop, program};
+use crate::lives::session_of;
 
 const AGENT: &str = "shop/web-1";
 const CHAT: &str = "/v1/chat/completions";
@@ -130,7 +131,7 @@ fn any_node_continues_a_response_in_its_own_session() {
         let old = respond(&here, after(&kept)).await.json(200);
         assert_eq!(
             (&old["model"], last(&old)),
-            (&json!(AGENT), format!("grant.two.responses-{chain}"))
+            (&json!(AGENT), session_of(bed, "two", &format!("responses-{chain}")))
         );
 
         let ann = respond(&here, json!({"user": "ann"})).await.json(200);
@@ -204,7 +205,10 @@ fn histories_tools_and_files_of_common_clients_arrive() {
             user(json!("/clear")),
         ]});
         let last = send(CHAT, history.clone()).await;
-        assert_eq!((&*last.text, &*last.session), ("Message:\n/clear", "grant.app.chat.main"));
+        assert_eq!(
+            (&*last.text, &*last.session),
+            ("Message:\n/clear", &*session_of(bed, "app", "chat.main"))
+        );
         let whole = send("/v1/ignore-user/chat/completions", history).await;
         assert!(whole.session.ends_with(".once"));
         assert_has(&whole.text, "[system]\nbe brief\n\n[user]\n[attached: image.png]\n\n");

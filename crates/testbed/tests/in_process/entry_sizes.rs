@@ -68,6 +68,7 @@ impl Log {
                 secrets: Vec::new(),
                 shared: Shared::default(),
                 models: Models::default(),
+                adopts: false,
             })
         }));
         log.entry(["f/a", "f/b", "g/a"].map(create));
@@ -83,6 +84,7 @@ impl Log {
             audit: None,
             by_admin: true,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         apply_by(self.rules, &mut self.state, self.index, &command).map(drop)
     }

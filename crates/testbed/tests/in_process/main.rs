@@ -34,6 +34,7 @@ mod http_tasks;
 mod kept_webhooks;
 mod large_files;
 mod leaders;
+mod lives;
 mod loops;
 mod management;
 mod manifests;

@@ -157,6 +157,7 @@ fn a_node_before_the_oldest_peer_loses_its_agents_and_is_named_with_the_way_out(
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap()[0]
             .clone()

@@ -137,8 +137,16 @@ fn only_a_request_with_a_version_erases_the_fields_that_it_lacks() {
         let route = json!({"api": "API_OPENAI", "url": "http://provider.invalid"});
         let fleet = json!({"name": "fleets/f", "models": {"m": route}});
         // Only a mask removes bounds.
-        let fixed =
-            ["agents", "create_time", "revision", "in_force", "values_hidden", "etag", "bounds"];
+        let fixed = [
+            "agents",
+            "create_time",
+            "unique_id",
+            "revision",
+            "in_force",
+            "values_hidden",
+            "etag",
+            "bounds",
+        ];
         set_and_remove(fleet, &[SHARED, OF_FLEET], &fixed, async |it, version| {
             update_fleet(bed, it, version).await
         })

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, transport::Channel};
 
 use crate::api::assert_refused;
+use crate::lives::session_of;
 
 async fn actions_of(admin: Channel, caller: &str) -> Vec<String> {
     let request = ListAuditEntriesRequest { caller: caller.into(), ..Default::default() };
@@ -44,7 +45,7 @@ fn no_message_becomes_a_command_and_a_chat_has_one_entry_in_the_audit() {
                 let got = bed.received("f/a").pop().unwrap();
                 let mark =
                     if is_marked { format!("Message from {name}:\n") } else { String::new() };
-                assert_eq!((got.text, got.session), (mark + text, format!("grant.{name}.main")));
+                assert_eq!((got.text, got.session), (mark + text, session_of(bed, name, "main")));
                 sleep(Duration::from_secs(1)).await;
             }
         }

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use fleet_client::Client;
+use fleet_client::{Client, IF_IDS};
 use fleet_proto::v1::{
     ConnectionOpened, ConnectionStart, OpenConnectionRequest, OpenConnectionResponse,
     access_service_client::AccessServiceClient, open_connection_request,
@@ -187,13 +187,14 @@ pub async fn run(client: &Client, args: Connect) -> Result<()> {
     loop {
         let (mut local, _) = listener.accept().await?;
         let shared = shared.clone();
-        fleet_runtime::spawn(async move {
+        let ids: Vec<String> = IF_IDS.try_with(Clone::clone).unwrap_or_default();
+        fleet_runtime::spawn(IF_IDS.scope(ids, async move {
             let (client, start, entrance) = &*shared;
             if !entrance.answer(&mut local).await.unwrap_or(false)
                 && let Err(error) = carry(client, start, local).await
             {
                 eprintln!("a connection ended: {}", describe(&error));
             }
-        });
+        }));
     }
 }

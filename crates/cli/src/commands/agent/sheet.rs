@@ -266,6 +266,7 @@ pub fn sheet(agent: &Agent) -> String {
         ("pid", agent.pid.to_string()),
         ("starts", agent.starts.to_string()),
         ("uses", agent.load.filter(|_| agent.pid > 0).map(idle::uses).unwrap_or_default()),
+        ("id", agent.unique_id.clone()),
         ("uid", agent.uid.to_string()),
         ("home", agent.home.clone()),
         ("home rule", rule(agent.spec.as_ref().and_then(|spec| spec.home))),

@@ -64,6 +64,7 @@ fn show_results(global: &Global, applied: &Applied) -> Result<()> {
     let of_fleet = |it: &FleetResult| {
         json!({
             "name": last(&it.fleet),
+            "unique_id": it.unique_id,
             "verdict": verdict(it),
             "reason": it.reason,
             "message": it.message,

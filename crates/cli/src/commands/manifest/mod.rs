@@ -54,6 +54,7 @@ impl Manifests {
 
 /// Arguments of `plan` and `apply`.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Manifest {
     /// The manifests.
     #[command(flatten)]
@@ -74,6 +75,12 @@ pub struct Manifest {
     /// Resume the stopped changes with values of the file, and restart its parked agents
     #[arg(long)]
     pub retry: bool,
+    /// Give new fleets the HOMEs, secrets and tasks of deleted fleets of their names
+    #[arg(long)]
+    pub adopt: bool,
+    /// Fail if one of the fleets exists, unless an apply with the same --key has created it
+    #[arg(long)]
+    pub if_absent: bool,
 }
 
 /// Endings of manifests in a directory. Other files are ignored.
@@ -138,6 +145,8 @@ impl Manifest {
             prune: self.prune,
             reset: self.reset,
             retry: self.retry,
+            adopt: self.adopt,
+            if_absent: self.if_absent,
         };
         Ok((fleets, options))
     }

@@ -11,7 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Fleet, Models, Shared, Wants},
     rejection::Rejection,
-    rules::{RULES_OF_CLAIMS, RULES_OF_SEPARATE_CHANGES},
+    rules::{RULES_OF_CLAIMS, RULES_OF_LIVES, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::State,
 };
 
@@ -36,11 +36,14 @@ pub struct CreateFleet {
     pub shared: Shared,
     /// Model routes and the budget of the fleet.
     pub models: Models,
+    /// True if the fleet takes over the remains of a deleted fleet of its name.
+    pub adopts: bool,
 }
 
 impl Apply for CreateFleet {
     fn min_rules(&self) -> u32 {
-        self.models.min_rules().max(self.wants.home.min_rules())
+        let of_settings: u32 = self.models.min_rules().max(self.wants.home.min_rules());
+        of_settings.max(needed_if(self.adopts, RULES_OF_LIVES))
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
@@ -100,6 +103,7 @@ pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
         shared: op.shared.clone(),
         models: op.models.clone(),
         created: at,
+        born: if rules >= RULES_OF_LIVES { revision } else { Revision(0) },
         revision,
     };
     if rules >= RULES_OF_SEPARATE_CHANGES {
@@ -112,6 +116,9 @@ pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
     }
     if rules >= RULES_OF_CLAIMS {
         state.note_absent_nodes(&op.fleet);
+    }
+    if op.adopts {
+        state.adopt_remains(&op.fleet);
     }
     state.put_fleet(fleet);
 }

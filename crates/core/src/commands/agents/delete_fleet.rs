@@ -8,10 +8,11 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Secret, SecretValue},
     rejection::Rejection,
+    rules::RULES_OF_LIVES,
     state::State,
 };
 
-/// Deletes a fleet without agents.
+/// Deletes a fleet without agents, and takes it out of all grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteFleet {
     /// The fleet.
@@ -19,7 +20,7 @@ pub struct DeleteFleet {
 }
 
 /// Notes in the secrets which of their values the fleet asked for, so that a value that was taken
-/// back does not return with the next fleet of this name.
+/// back does not return with a fleet that adopts the secrets.
 fn keep_asked_values(state: &mut State, name: &FleetName, revision: Revision) {
     let Some(fleet) = state.fleets().get(name).filter(|it| it.rollouts.is_some()) else { return };
     let asked = state.settings(fleet, fleet.config_revision);
@@ -35,15 +36,18 @@ fn keep_asked_values(state: &mut State, name: &FleetName, revision: Revision) {
 
 impl Apply for DeleteFleet {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        if !state.fleets().contains_key(&self.fleet) {
-            return Err(Rejection::FleetUnknown(self.fleet.clone()));
-        }
+        let id = state.require_fleet(&self.fleet)?.unique_id();
         if state.fleet_agents(&self.fleet).next().is_some() {
             return Err(Rejection::FleetNotEmpty(self.fleet.clone()));
         }
         keep_asked_values(state, &self.fleet, context.revision);
         state.remove_fleet(&self.fleet);
         state.remove_bundles(&self.fleet);
+        if context.rules >= RULES_OF_LIVES {
+            state.end_grants_for(&self.fleet, |_| true);
+            let has_remains = state.has_records_of(&self.fleet) || state.is_linked(&self.fleet);
+            state.note_remains(&self.fleet, has_remains.then_some(id));
+        }
         Ok(Outcome::Done(context.revision))
     }
 }

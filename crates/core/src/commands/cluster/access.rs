@@ -8,7 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Grant,
     rejection::Rejection,
-    rules::RULES_OF_GRANTS,
+    rules::{RULES_OF_GRANTS, RULES_OF_LIVES, needed_if},
     state::State,
 };
 
@@ -24,20 +24,31 @@ fn check_nodes(state: &State) -> Result<(), Rejection> {
 /// Creates a grant, which replaces an expired grant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateGrant {
-    /// The grant. The command sets its times.
+    /// The grant. The command sets its times and its space.
     pub grant: Grant,
     /// Lifetime in milliseconds; 0 for no end.
     pub ttl_ms: u64,
+    /// True if the grant replaces the grant of its name, and keeps its tasks and sessions.
+    pub renews: bool,
 }
 
 impl Apply for CreateGrant {
+    fn min_rules(&self) -> u32 {
+        needed_if(self.renews, RULES_OF_LIVES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { revision, at, .. } = context;
+        let Context { rules, revision, at } = context;
         check_nodes(state)?;
         let name = &self.grant.name;
-        if state.grants().get(name).is_some_and(|known| !known.has_expired(at)) {
-            return Err(Rejection::GrantExists(name.clone()));
-        }
+        let space = match state.grants().get(name) {
+            Some(known) if self.renews => known.space.clone(),
+            None if self.renews => return Err(Rejection::GrantUnknown(name.clone())),
+            Some(known) if !known.has_expired(at) => {
+                return Err(Rejection::GrantExists(name.clone()));
+            }
+            _ => (rules >= RULES_OF_LIVES).then(|| self.grant.id.clone()),
+        };
         let is_spent = |grant: &Grant| {
             grant.name == *name || grant.expires.is_some_and(|it| it.plus_ms(EXPIRED_KEPT_MS) <= at)
         };
@@ -52,7 +63,7 @@ impl Apply for CreateGrant {
             state.remove_grant(name);
         }
         let expires = (self.ttl_ms > 0).then(|| at.plus_ms(self.ttl_ms));
-        state.put_grant(Grant { expires, created: at, ..self.grant.clone() });
+        state.put_grant(Grant { space, expires, created: at, ..self.grant.clone() });
         Ok(Outcome::Done(revision))
     }
 }

@@ -119,6 +119,7 @@ mod tests {
             audit: None,
             by_admin: false,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         for (rules, first) in [(1, 2_000_000), (5, 2_000_000), (RULES, 1_879_048_192)] {
             let mut state = State::default();

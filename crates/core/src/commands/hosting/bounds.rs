@@ -12,16 +12,22 @@
 //! - The agents of a fleet are within its bounds at all times, whoever has sent the commands.
 //! - No agent of a fleet with bounds gets the key of a route.
 
-use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    format,
+    string::String,
+    vec::Vec,
+};
 
 use fleet_types::{AgentName, FleetName, HostList, HostPattern, SecretName, units::rounded_size};
 
 #[cfg(test)]
 use crate::mistakes::Mistake;
 use crate::{
-    commands::AgentDraft,
+    commands::{AgentDraft, ChangedAgent},
     model::{
-        Agent, AgentSpec, Bounds, ChangeState, Fleet, Lifecycle, Models, Network, Settings, Summed,
+        Agent, AgentSpec, Bounds, ChangeState, Desired, Fleet, Lifecycle, Models, Network,
+        Settings, Summed,
     },
     rejection::{FleetRejection, Rejection},
     state::{State, fleet_draft::FleetDraft},
@@ -222,6 +228,34 @@ pub(in crate::commands) fn check_edited(
     let present = if Mistake::BoundsIgnoreEdits.is_planted() { Vec::new() } else { present };
     check_agents(bounds, &present, &[]).map_err(|it| it.of(name))?;
     check_keys(state, name, models, |key| draft.is_secret_used(key))
+}
+
+/// Checks the agents that a fleet with `models` has once its changes are done, the `stated` agents
+/// exist, and the `pruned` agents are gone.
+///
+/// # Errors
+/// Returns the [`Rejection`] that names the bound.
+pub fn check_end_state(
+    state: &State,
+    fleet: &FleetName,
+    models: &Models,
+    stated: &[ChangedAgent],
+    pruned: &[String],
+) -> Result<(), Rejection> {
+    let Some(bounds) = &models.bounds else { return Ok(()) };
+    let pruned: BTreeSet<&str> = pruned.iter().map(String::as_str).collect();
+    let staying = state.live_agents(fleet).filter(|it| !pruned.contains(it.id.agent.as_str()));
+    let mut specs: BTreeMap<&AgentName, &AgentSpec> =
+        staying.map(|it| (&it.id.agent, it.wanted().as_ref())).collect();
+    specs.extend(stated.iter().map(|it| (&it.name, &it.spec)));
+    let draft = |(name, spec): (&AgentName, &AgentSpec)| AgentDraft {
+        name: name.clone(),
+        spec: spec.clone(),
+        desired: Desired::Running,
+        node: None,
+    };
+    let drafts: Vec<AgentDraft> = specs.into_iter().map(draft).collect();
+    check_agents(bounds, &[], &Vec::from_iter(&drafts)).map_err(|it| it.of(fleet))
 }
 
 /// Checks that a fleet may have `more` waiting tasks.

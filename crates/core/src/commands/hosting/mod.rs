@@ -3,6 +3,7 @@
 pub(super) mod authority;
 pub(super) mod bounds;
 pub(super) mod edit_bot;
+pub(super) mod lives;
 pub(super) mod purge_fleet;
 pub(super) mod record_erasure;
 pub(crate) mod record_usage;

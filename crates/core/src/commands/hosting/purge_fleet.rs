@@ -17,7 +17,7 @@ use crate::{
     commands::{Apply, Context, DeleteAgent, Operation, Outcome},
     model::{EventKind, NodeStatus, PurgeStage, Tenancy},
     rejection::{FleetRejection, Rejection},
-    rules::{RULES_OF_BOUNDS, RULES_OF_EARLY_PURGES},
+    rules::{RULES_OF_BOUNDS, RULES_OF_EARLY_PURGES, RULES_OF_LIVES},
     state::State,
 };
 
@@ -53,7 +53,11 @@ impl Apply for PurgeFleet {
         let purge: u64 = state.next_purge_number(fleet);
         state.end_access_of(fleet, purge, context.revision);
         let stage: PurgeStage = PurgeStage::Records;
-        let known: Tenancy = state.tenancy_or_new(fleet);
+        let mut known: Tenancy = state.tenancy_or_new(fleet);
+        if let Some(purged) = state.fleets().get(fleet).filter(|_| context.rules >= RULES_OF_LIVES)
+        {
+            known.left_by = Some(purged.unique_id());
+        }
         state.put_tenancy(Tenancy { stage, purge, below_uid, ..known });
         Ok(Outcome::Done(context.revision))
     }

@@ -82,6 +82,7 @@ mod tests {
             secrets: Vec::new(),
             shared: Shared { environment: "a".into(), ..Shared::default() },
             models: crate::model::Models::default(),
+            adopts: false,
         };
         let delete = DeleteFleet { fleet: create.fleet.clone() };
         assert_eq!(digests_after(0, store("a")), ["a"]);

@@ -40,6 +40,8 @@ pub struct Fleet {
     pub shared: Shared,
     /// Time of its creation.
     pub created: Timestamp,
+    /// Revision of its creation; 0 under rules before version 14.
+    pub born: Revision,
     /// Revision of its last change.
     pub revision: Revision,
     /// Model routes and the budget of the fleet.

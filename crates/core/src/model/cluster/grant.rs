@@ -73,6 +73,9 @@ pub struct Grant {
     pub name: GrantName,
     /// Random id, so that a later grant of this name has another secret.
     pub id: TokenId,
+    /// Id under which the holder's tasks and sessions are stored, which a renewal keeps. None under
+    /// rules before version 14, which stored them under the name alone.
+    pub space: Option<TokenId>,
     /// SHA-256 of the secret, which has 256 bits.
     pub secret_sha256: [u8; 32],
     /// The holder's rights.

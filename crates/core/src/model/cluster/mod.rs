@@ -9,3 +9,4 @@ pub(super) mod notifier;
 pub(super) mod record;
 pub(super) mod request;
 pub(super) mod token;
+pub(super) mod unique_id;

@@ -8,6 +8,8 @@ use alloc::{
 
 use fleet_types::{AgentName, Epoch, FleetName, NodeId, Revision, SecretName, Timestamp};
 
+use crate::model::UniqueId;
+
 /// Stage of the purge of a fleet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PurgeStage {
@@ -90,7 +92,7 @@ pub struct Tenancy {
     pub nodes: BTreeSet<NodeId>,
     /// Name that has the usage of the purged fleet, until a new fleet is created.
     pub billed_as: Option<FleetName>,
-    /// The suspension, which also holds for a new fleet of this name.
+    /// The suspension, which also holds for a new fleet that adopts the remains.
     pub suspension: Option<Suspension>,
     /// The latest apply.
     pub claim: Claim,
@@ -98,6 +100,8 @@ pub struct Tenancy {
     pub absent_nodes: BTreeMap<NodeId, Epoch>,
     /// The guests that the fleet's bots have erased, the oldest first.
     pub erased: Vec<ErasedGuest>,
+    /// The deleted fleet whose remains the name has, until they are purged or adopted.
+    pub left_by: Option<UniqueId>,
 }
 
 impl Tenancy {
@@ -116,6 +120,7 @@ impl Tenancy {
             claim: Claim::default(),
             absent_nodes: BTreeMap::new(),
             erased: Vec::new(),
+            left_by: None,
         }
     }
 }

@@ -117,7 +117,7 @@ pub struct Edits {
     pub on_trial: BTreeSet<String>,
     /// Revision at which the present trial began. Exits with earlier definitions do not count.
     pub tried: Revision,
-    /// Digests of the settings that the bot's owner has written. They outlast their changes, so
-    /// that a plan can warn before it overwrites such a setting.
+    /// Digests of the settings that the bot's owner has written, and of the operator's values that
+    /// these have replaced. They outlast their changes, so that `apply` can keep such a setting.
     pub owner_digests: Vec<String>,
 }

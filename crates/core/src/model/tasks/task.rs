@@ -123,7 +123,7 @@ pub struct Approval {
 /// The terms of a task, as its submitter stated them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskTerms {
-    /// Name of the submitter.
+    /// Name of the submitter. A grant's space follows after `#`, if the grant has one.
     pub submitter: String,
     /// Keyed fingerprint of the request. The same key with another request is refused.
     pub fingerprint: u64,
@@ -171,6 +171,11 @@ pub struct TaskTerms {
 impl TaskTerms {
     /// Most attempts that may fail unless the submitter states a number.
     pub const DEFAULT_FAILURES: u32 = 3;
+
+    /// Returns the name of the submitter, as people know it.
+    pub fn submitter_name(&self) -> &str {
+        self.submitter.split_once('#').map_or(&self.submitter, |(name, _)| name)
+    }
 
     /// Returns whether the submitter has stated `failures_max`, which then holds in an outage, too.
     pub fn are_failures_stated(&self) -> bool {

@@ -99,6 +99,7 @@ impl History {
             secrets: vec![secret(0)],
             shared: Default::default(),
             models: crate::model::Models::default(),
+            adopts: false,
         };
         apply_by(rules, &mut state, 1_500, &command(Operation::CreateFleet(make))).unwrap();
         bundles(&fleet(0)).for_each(|bundle| state.put_bundle(bundle));

@@ -13,7 +13,10 @@ mod failure;
 mod openapi;
 mod tfstate;
 
-use fleet_client::json::{call, is_served, request, response_json, values};
+use fleet_client::{
+    IF_ID_HEADER, IF_IDS,
+    json::{call, is_served, request, response_json, values},
+};
 use fleet_proto::json::pool;
 use http::{
     HeaderValue, Method, Response, StatusCode,
@@ -125,7 +128,10 @@ async fn carry_out(
     };
     let json: Bytes = body.whole(REQUEST_BYTES_MAX, &sender.place).await?;
     let request: Bytes = convert(api, json, move |json| reader.read(&json)).await?;
-    let response: Bytes = Box::pin(call::once(&sender.client, path_of(&method), request)).await?;
+    let ids = head.headers.get_all(IF_ID_HEADER).iter();
+    let ids: Vec<String> = ids.map(|it| String::from_utf8_lossy(it.as_bytes()).into()).collect();
+    let call = IF_IDS.scope(ids, call::once(&sender.client, path_of(&method), request));
+    let response: Bytes = Box::pin(call).await?;
     Ok(convert(api, response, move |response| response_json(&method, response)).await?)
 }
 

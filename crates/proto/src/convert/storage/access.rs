@@ -17,6 +17,7 @@ pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
     wire::GrantRecord {
         name: grant.name.to_string(),
         id: grant.id.to_string(),
+        space: grant.space.as_ref().map(ToString::to_string).unwrap_or_default(),
         secret_sha256: grant.secret_sha256.to_vec(),
         login: grant.login.as_ref().map(super::site::put_login),
         role: put_grant_role(grant.role),
@@ -33,6 +34,7 @@ pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
     Ok(Grant {
         name: parse("grant", &grant.name)?,
         id: parse("grant id", &grant.id)?,
+        space: (!grant.space.is_empty()).then(|| parse("grant id", &grant.space)).transpose()?,
         secret_sha256: hash(&grant.secret_sha256)?,
         login: grant.login.clone().map(super::site::get_login).transpose()?,
         role: get_grant_role(grant.role)?,
@@ -45,11 +47,19 @@ pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
 }
 
 pub(super) fn put_create_grant(create: &CreateGrant) -> wire::CreateGrant {
-    wire::CreateGrant { grant: Some(put_grant(&create.grant)), ttl_ms: create.ttl_ms }
+    wire::CreateGrant {
+        grant: Some(put_grant(&create.grant)),
+        ttl_ms: create.ttl_ms,
+        renews: create.renews,
+    }
 }
 
 pub(super) fn get_create_grant(create: wire::CreateGrant) -> Result<CreateGrant> {
-    Ok(CreateGrant { grant: get_grant(&need("grant", create.grant)?)?, ttl_ms: create.ttl_ms })
+    Ok(CreateGrant {
+        grant: get_grant(&need("grant", create.grant)?)?,
+        ttl_ms: create.ttl_ms,
+        renews: create.renews,
+    })
 }
 
 pub(super) fn put_accept(accept: &AcceptInvitation) -> wire::AcceptInvitation {

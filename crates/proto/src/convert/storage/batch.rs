@@ -22,6 +22,7 @@ fn put_command(command: &core::Command) -> wire::Command {
         request_fingerprint: request.map_or(0, |r| r.fingerprint),
         audit: command.audit.as_deref().map(access::put_note),
         planned_at: command.planned_at.map(|it| it.0),
+        if_ids: command.if_ids.iter().map(ToString::to_string).collect(),
         by_admin: command.by_admin,
         operation: Some(put_operation(&command.operation)),
     }
@@ -43,6 +44,7 @@ fn get_command(command: wire::Command) -> Result<core::Command> {
         audit,
         by_admin: command.by_admin,
         planned_at: command.planned_at.map(Revision),
+        if_ids: command.if_ids.iter().map(|id| parse("unique id", id)).collect::<Result<_>>()?,
     })
 }
 

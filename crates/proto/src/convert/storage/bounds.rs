@@ -143,6 +143,7 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
         claim: (tenancy.claim != Claim::default()).then(|| put_claim(&tenancy.claim)),
         absent_nodes: tenancy.absent_nodes.iter().map(|(node, epoch)| (node.0, epoch.0)).collect(),
         erased: tenancy.erased.iter().map(put_erased).collect(),
+        left_by: tenancy.left_by.as_ref().map(ToString::to_string).unwrap_or_default(),
         stage: put_purge_stage(tenancy.stage),
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
@@ -158,6 +159,7 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
 
 pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
     let billed_as: Option<&String> = Some(&tenancy.billed_as).filter(|name| !name.is_empty());
+    let left_by: Option<&String> = Some(&tenancy.left_by).filter(|id| !id.is_empty());
     Ok(Tenancy {
         fleet: parse("fleet", &tenancy.fleet)?,
         is_bounded: tenancy.is_bounded,
@@ -169,6 +171,7 @@ pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
             .map(|(node, epoch)| (NodeId(node), Epoch(epoch)))
             .collect(),
         erased: tenancy.erased.into_iter().map(get_erased).collect::<Result<_>>()?,
+        left_by: left_by.map(|id| parse("unique id", id)).transpose()?,
         stage: get_purge_stage(tenancy.stage)?,
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,

@@ -342,11 +342,13 @@ fn put_create_fleet(o: &core::CreateFleet) -> wire::CreateFleet {
         secrets: o.secrets.iter().map(ToString::to_string).collect(),
         shared: bundles::put_shared(&o.shared),
         models: models::put_models(&o.models),
+        adopts: o.adopts,
     }
 }
 
 fn get_create_fleet(o: wire::CreateFleet) -> Result<core::CreateFleet> {
     Ok(core::CreateFleet {
+        adopts: o.adopts,
         fleet: parse("fleet", &o.fleet)?,
         config: o.config,
         labels: labels(o.labels)?,

@@ -58,6 +58,7 @@ async fn fill_log(bed: &Testbed, day: u32) {
             audit: None,
             by_admin: true,
             planned_at: None,
+            if_ids: Vec::new(),
         };
         let results = raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap();
         assert!(results[0].is_ok(), "{results:?}");

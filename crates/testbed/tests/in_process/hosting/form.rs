@@ -127,13 +127,14 @@ fn an_edit_opens_no_tool_and_touches_nothing_of_the_operator() {
 }
 
 #[test]
-fn a_plan_names_an_overwritten_edit_and_can_leave_keys_to_the_owner() {
+fn a_manifest_keeps_an_edit_unless_it_changes_that_key() {
     run(async |bed| {
         let (admin, owner) = start(bed, MANIFEST).await;
         let plan =
             async |text: &str| admin.ok("Manifest/PlanManifest", json!({"manifest": text})).await;
         let warns = async |text: &str, key: &str| {
-            plan(text).await["notes"].to_string().contains(&format!("has edited `bot.{key}`"))
+            let warning = format!("has edited `bot.{key}`, and the manifest overwrites");
+            plan(text).await["notes"].to_string().contains(&warning)
         };
         assert!(!warns(&MANIFEST.replace('9', "10"), "persona").await);
         let invite = json!({"name": BOT, "channels": {"telegram": {"invite": ["4713"]}}});
@@ -148,14 +149,26 @@ fn a_plan_names_an_overwritten_edit_and_can_leave_keys_to_the_owner() {
         }
         admin.ok("Change/RestartFleet", json!({"fleet": "fleets/f"})).await;
         admin.ok("Wait/WaitForChange", json!({"fleet": "fleets/f"})).await;
-        assert!(warns(MANIFEST, "persona").await && warns(MANIFEST, "audience").await);
+        assert_ne!(plan(MANIFEST).await["hasChanges"], true, "the edits stay");
+        assert!(!warns(MANIFEST, "persona").await && !warns(MANIFEST, "audience").await);
+        let (later, others) = (MANIFEST.replace('9', "10"), MANIFEST.replace("4712", "4714"));
+        assert!(warns(&later, "persona").await && !warns(&later, "audience").await);
+        assert!(warns(&others, "audience").await && !warns(&others, "persona").await);
+        admin.apply(&MANIFEST.replace("#bot", "guest_messages_per_day: 50")).await;
+        admin.ok("Wait/WaitForChange", json!({"fleet": "fleets/f"})).await;
+        assert_eq!(in_force(bed)[0], "We open at 8.");
+        let reset = json!({"manifest": MANIFEST, "reset": true});
+        let notes = admin.ok("Manifest/PlanManifest", reset).await["notes"].to_string();
+        assert_eq!(notes.matches("the manifest overwrites").count(), 2, "{notes}");
+        admin.apply(MANIFEST).await;
+        admin.ok("Wait/WaitForChange", json!({"fleet": "fleets/f"})).await;
         assert!(!warns(&MANIFEST.replace('9', "8"), "persona").await);
-        let leaving = MANIFEST.replace("#bot", "leave_to_owner: [persona, audience]");
+        let leaving = later.replace("#bot", "leave_to_owner: [persona, audience]");
         assert_ne!(plan(&leaving).await["hasChanges"], true);
         let wrong = json!({"manifest": MANIFEST.replace("#bot", "leave_to_owner: allow")});
         admin.refused("Manifest/PlanManifest", wrong, "an owner edits no `allow`").await;
-        admin.apply(MANIFEST).await;
-        assert!(!warns(&MANIFEST.replace('9', "10"), "persona").await);
+        admin.apply(&later).await;
+        assert!(!warns(&MANIFEST.replace('9', "11"), "persona").await);
     });
 }
 

@@ -120,8 +120,12 @@ async fn create(
         ..Default::default()
     };
     let fleet = is_missing.then(Fleet::default);
-    let fleets =
-        vec![PlannedFleet { fleet_id: id.fleet.to_string(), fleet, requests: vec![request] }];
+    let fleets = vec![PlannedFleet {
+        fleet_id: id.fleet.to_string(),
+        fleet,
+        requests: vec![request],
+        adopt: false,
+    }];
     if dry_run {
         let request = PlanAgentsRequest { fleets, allow_overcommit, list_refusals: false };
         call!(client, AgentServiceClient::plan_agents, request).await?;
