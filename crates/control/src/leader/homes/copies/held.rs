@@ -42,6 +42,13 @@ impl Reported {
 }
 
 impl Inner {
+    /// Returns the agents of which any host reports a long wait, without a visit to the others.
+    pub(super) fn maybe_held<'a>(&self, state: &'a State) -> BTreeMap<&'a AgentId, &'a Agent> {
+        let homes = self.hosts.values().flat_map(|host| &host.homes);
+        let names = homes.filter(|(_, reports)| reports.iter().any(|it| it.held_ms >= WATCHED_MS));
+        names.filter_map(|(id, _)| state.agent(id)).map(|agent| (&agent.id, agent)).collect()
+    }
+
     /// Returns for how long the node of an agent has held its acknowledgements; none if briefly.
     pub(super) fn held(&self, agent: &Agent) -> Option<Duration> {
         let host: &Reported = self.hosts.get(&agent.placement.as_ref()?.node)?;
@@ -72,10 +79,7 @@ impl Copies {
     /// Returns the agents whose acknowledgements are held for `least` or longer, with the times.
     pub fn held<'a>(&self, state: &'a State, least: Duration) -> Vec<(&'a Agent, Duration)> {
         let inner: &Inner = &self.inner();
-        let homes = inner.hosts.values().flat_map(|host| &host.homes);
-        let names = homes.filter(|(_, reports)| reports.iter().any(|it| it.held_ms >= WATCHED_MS));
-        let agents: BTreeMap<&AgentId, &Agent> =
-            names.filter_map(|(id, _)| Some((id, state.agent(id)?))).collect();
+        let agents: BTreeMap<&AgentId, &Agent> = inner.maybe_held(state);
         let held = agents.into_values().filter_map(|agent| Some((agent, inner.held(agent)?)));
         held.filter(|(_, held)| *held >= least).collect()
     }

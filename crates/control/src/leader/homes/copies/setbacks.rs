@@ -118,10 +118,11 @@ impl Inner {
     fn note_hanging(&mut self, state: &State) {
         let earlier = std::mem::take(&mut self.setbacks.awaited);
         self.setbacks.stuck.clear();
-        for (id, keeper) in &self.succession.chosen {
-            let is_awaited =
-                |it: &&Agent| self.held(it).is_some() && self.patience(it, *keeper).is_some();
-            let Some(agent) = state.agent(id).filter(is_awaited) else { continue };
+        for (id, agent) in self.maybe_held(state) {
+            let Some(keeper) = self.succession.chosen.get(id) else { continue };
+            if self.held(agent).is_none() || self.patience(agent, *keeper).is_none() {
+                continue;
+            }
             let key = (id.clone(), *keeper);
             let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
             if self.hangs(agent, *keeper, since.elapsed()) {
