@@ -574,7 +574,7 @@ mod tests {
         assert_eq!((home(""), home("{}")), (Ok(None), Ok(None)));
         for (stated, expected) in [
             ("folow", "fleets.f.agents.a.home: \"folow\" is no rule"),
-            ("{mode: 5}", "use follow, exact or local"),
+            ("{mode: 5}", "use follow, exact, loose or local"),
             ("{copy_age: 5m}", "copy_age"),
             ("[follow]", "home"),
         ] {
