@@ -1,7 +1,8 @@
 //! Judges the moves and the bans by the truth: which agent fails on which node, and since when.
 
 use fleet_core::{
-    Agent, Cause, Schedulable, commands::SetBans, model::is_trusted, scheduler::moves::Plan,
+    Agent, Cause, Schedulable, accepts_agents, commands::SetBans, model::is_trusted,
+    scheduler::moves::Plan,
 };
 use fleet_types::{AgentId, NodeId};
 
@@ -82,14 +83,15 @@ impl World {
 
     /// Demands that a drain gets on while one of its agents can be copied, and fits elsewhere.
     pub(super) fn judge_progress(&mut self, plan: &Plan) -> Result<(), Broken> {
-        let with = |schedulable: Schedulable| {
-            let nodes = self.state.nodes().values();
-            nodes.filter(move |it| it.schedulable == schedulable).map(|it| it.id)
-        };
+        let nodes = || self.state.nodes().values();
         let can_move = |id: &AgentId| self.uncopyable.as_ref() != Some(id);
-        let fits: bool = with(Schedulable::Draining)
-            .any(|it| self.state.placed_on(it).any(can_move))
-            && with(Schedulable::Open).any(|it| self.count_bound_for(it) < AGENTS_PER_NODE);
+        let must_move: bool = nodes()
+            .filter(|it| it.schedulable == Schedulable::Draining)
+            .any(|it| self.state.placed_on(it.id).any(can_move));
+        // A sick node may be closed although nobody has drained it.
+        let fits: bool = must_move
+            && nodes()
+                .any(|it| accepts_agents(it) && self.count_bound_for(it.id) < AGENTS_PER_NODE);
         let gets_on: bool = self.state.on_the_move().next().is_some()
             || plan.moves.iter().any(|(_, it)| can_move(&it.agent));
         self.blocked_ms = (fits && !gets_on).then(|| self.blocked_ms.unwrap_or(self.now_ms));

@@ -78,7 +78,7 @@ fn a_resting_agent_serves_and_a_long_wait_for_a_place_is_a_problem() {
         });
         apply(bed, file("idle: stop, idle_after: 1m")).await.unwrap();
         let found = within(10, "the problem", async || bed.problem("NODE_PLACES_TAKEN").await);
-        assert!(found.await.message.contains("calls to f/a have waited"));
+        assert!(found.await.message.contains("the start of f/a, so calls have waited"));
     });
 }
 
