@@ -410,11 +410,10 @@ fn about_home(state: &State, event: &fleet_core::Event) -> (&'static str, String
                 false => format!("up to {}", seconds(*behind_ms)),
             };
             let copy = node_name(state, *copy);
-            let lacks = match is_whole {
-                true => "no acknowledged write is missing".to_owned(),
-                false => format!("{lost} may be {behind} newer"),
-            };
-            let text = format!("continues with the copy of its HOME on {copy}; {lacks}");
+            let has = if *is_whole { "no acknowledged write is missing, but " } else { "" };
+            let text = format!(
+                "continues with the copy of its HOME on {copy}; {has}{lost} may be {behind} newer"
+            );
             ("HOME_COPY_USED", text)
         }
         EventKind::HomeLost => {
