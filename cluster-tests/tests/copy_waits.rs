@@ -1,5 +1,4 @@
-//! The gateways wait for a copy for as long as their node holds the call, and outlast an absent
-//! node only for a while.
+//! The gateways wait for a copy for as long as their node holds or refuses the call.
 //!
 //! The gateways' own functions run here without a gateway, on clocks that are 100 times too fast.
 
@@ -32,7 +31,7 @@ time.monotonic = lambda: monotonic() * 100
 time.sleep = lambda seconds: sleep(seconds / 100)
 socket.socket.settimeout = lambda self, seconds: settimeout(self, seconds and seconds / 100)
 fleet_store.warn = lambda text: print(text, file=sys.stderr)
-fleet_store.request_copy()
+fleet_store.request_copy(lambda: False)
 ";
 
 fn gateways() -> [Command; 2] {
@@ -74,9 +73,11 @@ fn gateways_acknowledge_nothing_while_their_node_holds_the_call() {
 }
 
 #[test]
-fn gateways_go_on_without_a_daemon_and_say_so() {
+fn gateways_never_give_up_by_themselves() {
+    // On the gateways' clocks, the pauses between these calls add up to more than 30 s.
+    let statuses = [vec![503; 130], vec![200]].concat();
     for gateway in gateways() {
-        let (_, warnings) = wait_at_node(gateway, Vec::new());
-        assert!(warnings.contains("without"), "{warnings}");
+        let answers = statuses.iter().map(|status| (Duration::ZERO, *status)).collect();
+        assert_eq!(wait_at_node(gateway, answers), (statuses.clone(), String::new()));
     }
 }
