@@ -1,6 +1,6 @@
 //! No acknowledgement leaves a node before the keeper has the agent's files.
 
-use std::fs;
+use std::{fs, time::Instant};
 
 use cluster_tests::{CALM, Cluster, trace::Trace, until};
 
@@ -205,4 +205,40 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
     until(30, "the loss in the next term", || names(&cluster, "f/hook may have lost messages"));
     cluster.ok(&["agent", "home", "dismiss", "--all"]);
     assert_eq!(names(&cluster, "may have lost"), None);
+}
+
+#[test]
+fn a_keeper_whose_disk_hangs_is_replaced_before_the_answer_leaves() {
+    let cluster = Cluster::hosts(3).form(3, CALM);
+    let daemons: Vec<u32> = (1..=3).map(|host| cluster.daemon_pid(host)).collect();
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
+    let acknowledge = |word: &str| {
+        let script = format!("printf {word} >~/memory; {SYNC}");
+        let said = cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", &script]);
+        assert_eq!(said.trim(), r#"{"copied":true}"#);
+    };
+    let listed = || {
+        until(30, "a listed copy", || {
+            let copies = cluster.agent("f/a")["homeCopies"].as_array()?.clone();
+            let listed = copies.into_iter().find(|it| it["isListed"] == true)?;
+            listed["nodeDisplayName"].as_str()?[1..].parse::<u32>().ok()
+        })
+    };
+    let store = |host: u32| cluster.folder(host, "fleets").join(".homes/f/a");
+    cluster.wait_ready("f/a", 1, 30);
+    acknowledge("first");
+    let first = listed();
+    let paths = ["", "incoming", "copy", "copy/memory"]
+        .map(|path| format!("--trace-path={}", store(first).join(path).display()));
+    let hang = ["--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"];
+    let options: Vec<&str> = paths.iter().map(String::as_str).chain(hang).collect();
+    let _hanging = Trace::start(daemons[first as usize - 1], &options);
+    let began = Instant::now();
+    acknowledge("second");
+    println!("the answer waited {:?}", began.elapsed());
+    let second = until(30, "another keeper", || Some(listed()).filter(|it| *it != first));
+    until(30, "the word in the new copy", || {
+        fs::read_to_string(store(second).join("copy/memory")).ok().filter(|it| it == "second")
+    });
 }
