@@ -340,7 +340,11 @@ impl Homes {
         if let Some(home) = newest.filter(|home| !home.is_copy && is_certain && is_checked) {
             return without_loss(home);
         }
-        if !self.is_complete || self.awaits_report(from.lost) {
+        // A silent node may be lost, too. A generation that never runs there would make the last
+        // HOME look old when its node returns.
+        let is_silent = best(&known, list).is_some_and(|it| self.unheard.contains(&it.0.node));
+        if !self.is_complete || self.awaits_report(from.lost) || is_silent && !allowance.is_accepted
+        {
             return Choice::Later;
         }
         // A node that is up without the HOME cannot know whether the agent ran after a final copy.

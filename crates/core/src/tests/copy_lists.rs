@@ -84,6 +84,13 @@ fn an_old_report_of_the_listed_keeper_vouches_for_no_other_copy() {
 }
 
 #[test]
+fn no_agent_is_placed_on_a_keeper_that_has_been_silent_since_the_loss() {
+    let (mut state, nodes) = with_list();
+    lose(&mut state, &Homes { unheard: vec![nodes[2]], ..homes(vec![numbered(nodes[2], 12, 1)]) });
+    assert_eq!(placed(&state), None);
+}
+
+#[test]
 fn a_listed_keeper_of_the_last_release_beats_an_old_copy_with_a_number() {
     let (mut state, nodes) = with_list();
     lose(&mut state, &homes(vec![numbered(nodes[1], 3, 1), copy(nodes[2], 1, 3_000)]));
