@@ -47,6 +47,6 @@ fn an_answer_gets_the_copy_of_a_file_that_outlasts_the_limit_of_a_freeze() {
 
     fs::File::create(home.join("huge")).unwrap().set_len(2 << 40).unwrap();
     let refusal: String = await_problem(&cluster, "HOME_NOT_COPYABLE");
-    assert!(refusal.contains("huge in HOME") && refusal.contains("--home local"), "{refusal}");
+    assert!(refusal.contains("huge in HOME") && refusal.contains("own replication"), "{refusal}");
     fs::remove_file(home.join("huge")).unwrap();
 }

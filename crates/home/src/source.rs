@@ -19,9 +19,9 @@ use crate::{
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 40;
 /// Default of [`Limits::sweep_rounds`].
 pub(crate) const SWEEP_ROUNDS: usize = 120;
-/// The way out for a HOME that exceeds a limit. It must never advise to skip a program's data.
-const SHRINK: &str = "delete files, or give the agent `--home local` and let its program replicate \
-                      its own data";
+/// The way out for a HOME that exceeds a limit. It must never advise `skip` or the rule `local`,
+/// because the next move would lose the program's data.
+const SHRINK: &str = "delete files, or move the data to a server outside with its own replication";
 
 /// The files that a round has read, or has begun to read, while the agent stood still.
 #[derive(Clone, Debug, Default)]
@@ -204,7 +204,7 @@ pub enum SourceError {
     /// Reading HOME would stop the agent for too long.
     #[error(
         "the agent would stand still for more than {max:?} while HOME is read ({read}): keep \
-         busy files small, or give the agent `--home local` and use its database's own replication"
+         busy files small, or move the data to a server outside with its own replication"
     )]
     TooSlow {
         /// The limit.

@@ -61,10 +61,10 @@ pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
 
 /// Describes the HOMEs that no keeper could copy, or only slowly.
 pub(crate) fn of_large_homes(lagging: &Lagging, caller: &Caller) -> Vec<Problem> {
-    let uncopyable: &str = "no other keeper would help, and answers wait until the HOME has a copy; \
-                            `fleet-cluster agent home files` shows what takes the room";
-    let slow: &str = "a changed file is read whole, so keep busy files small; or use the database's \
-                      own replication, and give the agent `--home local`";
+    let uncopyable: &str = "no other keeper would help; unless the HOME is loose, answers wait \
+                            until it has a copy";
+    let slow: &str = "a changed file is read whole, so keep busy files small; or move the data \
+                      to a server outside that has the database's own replication";
     let kinds = [
         ("HOME_NOT_COPYABLE", &lagging.uncopyable, "gets no current copy", uncopyable),
         ("HOME_SLOW", &lagging.slow, "answers slowly", slow),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fleet_control::{auth::caller::Caller, leader::homes::copies::Found};
-use fleet_core::{Agent, State};
+use fleet_core::{Agent, HomeMode, State};
 use fleet_proto::{
     problems::LOSS,
     resource,
@@ -84,7 +84,7 @@ impl Api {
         let message: String =
             format!("the answers of agent {id} have waited {held} for a copy of its HOME; {cause}");
         let action: String = format!(
-            "remove that cause or add a node, which loses nothing; or let the agent answer without \
+            "remove that cause, which loses nothing; or let the agent answer without \
              a copy, so that the loss of its node loses these writes: `fleet-cluster agent update \
              {id} --home loose`"
         );
@@ -105,6 +105,7 @@ impl Api {
                 || agent.writes().are_uncopied && agent.placement.is_some();
             match agent.writes().loss {
                 Some((node, _)) => losses.push(describe_loss(state, agent, node)),
+                None if agent.spec.wants.home.mode() == HomeMode::Local => {}
                 None if is_at_risk && state.nodes().len() > 1 => {
                     risks.push(describe_risk(&agent.id, answers));
                 }
