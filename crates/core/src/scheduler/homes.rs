@@ -243,6 +243,23 @@ impl Homes {
             || best(known, Some(list)).is_some_and(|it| vouches_for(it.0))
     }
 
+    /// Leaves out the copies on nodes that have stopped reporting, if the other states are whole.
+    fn without_silent_copies<'a>(
+        &self,
+        known: Vec<&'a KnownHome>,
+        list: Option<&CopyList>,
+    ) -> Vec<&'a KnownHome> {
+        let is_silent = |node: &NodeId| self.unheard.contains(node) && !self.awaited.contains(node);
+        let others: Vec<&KnownHome> =
+            known.iter().copied().filter(|it| !it.is_copy || !is_silent(&it.node)).collect();
+        let list = list.filter(|it| it.generation > Generation(0));
+        if list.is_some_and(|list| self.has_all_acknowledged(&others, list)) {
+            others
+        } else {
+            known
+        }
+    }
+
     /// Returns the states of a name on live nodes, without those on the node that is `lost` now.
     fn reachable(&self, state: &State, id: &AgentId, lost: Option<NodeId>) -> Vec<&KnownHome> {
         let known = self.known.get(id).into_iter().flatten();
@@ -320,8 +337,8 @@ impl Homes {
         if policy.mode() == HomeMode::Local && !is_missing || from.left == Timestamp(0) {
             return Choice::Any;
         }
-        let known = self.reachable(state, &agent.id, from.lost);
         let list = agent.writes().list.as_ref();
+        let known = self.without_silent_copies(self.reachable(state, &agent.id, from.lost), list);
         let is_whole = list.is_none_or(|list| self.has_all_acknowledged(&known, list));
         // A state of a later generation exists only after a recovery.
         let newest = best(&known, list)

@@ -91,6 +91,14 @@ fn no_agent_is_placed_on_a_keeper_that_has_been_silent_since_the_loss() {
 }
 
 #[test]
+fn a_silent_node_with_a_later_copy_does_not_hold_the_listed_keeper_up() {
+    let (mut state, nodes) = with_list();
+    let reports = homes(vec![numbered(nodes[1], 13, 1), numbered(nodes[2], 12, 1)]);
+    lose(&mut state, &Homes { unheard: vec![nodes[1]], ..reports });
+    assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[2], None)), false));
+}
+
+#[test]
 fn a_listed_keeper_of_the_last_release_beats_an_old_copy_with_a_number() {
     let (mut state, nodes) = with_list();
     lose(&mut state, &homes(vec![numbered(nodes[1], 3, 1), copy(nodes[2], 1, 3_000)]));
