@@ -205,6 +205,15 @@ fn dead_are_heard(mutant: Option<&'static str>) -> bool {
         cluster.spawn_at_switch("python3", &["-c", HEARS, &heard_path.to_string_lossy()]);
     place_command(&cluster, 3, 3, &["/usr/bin/python3", "-c", TALKS]);
     until(10, "the first copy to be heard", || heard().contains('1').then_some(()));
+    // Other programs of the machine suffer from the setting, so the egress lease must do alone.
+    let retries: &str = "/proc/sys/net/ipv4/tcp_orphan_retries";
+    let succeeds =
+        |script: &str| cluster.spawn_on(3, "sh", &["-c", script]).wait().unwrap().success();
+    assert_eq!(succeeds(&format!("grep -qx 1 {retries}")), mutant == Some("no-egress-lease"));
+    if mutant.is_none() {
+        // The kernel's default keeps the connection for 100 s. Six retries outlast the cut, too.
+        assert!(succeeds(&format!("echo 6 >{retries}")));
+    }
     cluster.point_at(&[1, 2]);
     cluster.cut(3);
     cluster.wait_ready("f/a1", 2, 30);
@@ -216,10 +225,6 @@ fn dead_are_heard(mutant: Option<&'static str>) -> bool {
     let after = heard().split_once('2').is_some_and(|(_, later)| later.contains('1'));
     let _ = receiver.kill();
     let _ = receiver.wait();
-    // Other programs of the machine suffer from the setting, so the egress lease must do alone.
-    let search = ["-qx", "1", "/proc/sys/net/ipv4/tcp_orphan_retries"];
-    let is_set: bool = cluster.spawn_on(3, "grep", &search).wait().unwrap().success();
-    assert_eq!(is_set, mutant == Some("no-egress-lease"));
     after
 }
 

@@ -74,7 +74,7 @@ fn a_failed_setup_is_put_back_and_a_new_node_repeats_a_good_one() {
     let manifest = MANIFEST.replace("SHARED", shared.to_str().unwrap());
     let unstated =
         manifest.replace("from: app, gitignored: skip", &format!("from: {:?}", shared.join("app")));
-    assert_said(&cluster.cli_with(&["plan", "-"], &unstated), 1, "Git ignores \".env\"");
+    assert_said(&cluster.cli_with(&["plan", "-"], &unstated), 2, "Git ignores \".env\"");
     write("f.yaml", &manifest);
     let apply = |program: &str| {
         write("app/bot", &format!("#!/bin/sh\n{program} $(wc -l <.fleet-setup/runs)\n"));
