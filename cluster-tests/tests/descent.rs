@@ -381,7 +381,7 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
     // The copies on both keepers go on while the transfer of a state hangs.
     let store = |host: u32| cluster.folder(host, "fleets").join(".homes/f/a");
     let left = saved.iter().find(|name| name.starts_with("left-")).unwrap();
-    let file = format!("--trace-path={}/points/{left}/memory", store(keeper).display());
+    let file = format!("--trace-path=/var/lib/fleets/.homes/f/a/points/{left}/memory");
     let hang = ["--trace=lseek", &file, "--inject=lseek:delay_enter=600s"];
     let hanging = Trace::start(daemons[keeper as usize - 1], &hang);
     cluster.ok(&["node", "drain", &node, "--no-wait"]);

@@ -32,8 +32,8 @@ fn an_answer_gets_the_copy_of_a_file_that_outlasts_the_limit_of_a_freeze() {
     });
 
     // Each reading of the changed table seeks four times, so it takes as long as for gigabytes.
-    let table: String = format!("--trace-path={}", home.join("table").display());
-    let delay = ["--trace=lseek", &table, "--inject=lseek:delay_enter=1100ms"];
+    let table: &str = "--trace-path=/var/lib/fleets/f/db/table";
+    let delay = ["--trace=lseek", table, "--inject=lseek:delay_enter=1100ms"];
     let slow_disk = Trace::start(cluster.daemon_pid(host), &delay);
     let commit: String = format!("printf committed > memory; {SYNC}");
     until(90, "an answer with a copy", || {
