@@ -229,8 +229,8 @@ fn a_keeper_whose_disk_hangs_is_replaced_before_the_answer_leaves() {
     cluster.wait_ready("f/a", 1, 30);
     acknowledge("first");
     let first = listed();
-    let paths = ["", "incoming", "copy", "copy/memory"]
-        .map(|path| format!("--trace-path={}", store(first).join(path).display()));
+    let paths = ["", "/incoming", "/copy", "/copy/memory"]
+        .map(|path| format!("--trace-path=/var/lib/fleets/.homes/f/a{path}"));
     let hang = ["--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"];
     let options: Vec<&str> = paths.iter().map(String::as_str).chain(hang).collect();
     let _hanging = Trace::start(daemons[first as usize - 1], &options);

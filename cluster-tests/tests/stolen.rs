@@ -62,7 +62,8 @@ pub fn with_small_voter(voters: u32) -> Cluster {
 pub fn back_up_and_restore() -> Cluster {
     let cluster = with_small_voter(1);
     for (agent, size) in [("f/a", 1), ("f/b", 7), ("f/c", 14), ("f/d", 14)] {
-        create(&cluster, agent, &[]);
+        // Otherwise copies would take the room, because the drained voter is the only other node.
+        create(&cluster, agent, &["--home", "local"]);
         shell(
             &cluster,
             agent,
