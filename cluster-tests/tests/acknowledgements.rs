@@ -209,7 +209,7 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
 
 #[test]
 fn a_keeper_whose_disk_hangs_is_replaced_before_the_answer_leaves() {
-    let cluster = Cluster::hosts(3).form(3, CALM);
+    let mut cluster = Cluster::hosts(3).form(3, CALM);
     let daemons: Vec<u32> = (1..=3).map(|host| cluster.daemon_pid(host)).collect();
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");

@@ -795,9 +795,3 @@ impl fmt::Display for Rejection {
 }
 
 impl core::error::Error for Rejection {}
-
-impl From<TaskRejection> for Rejection {
-    fn from(refusal: TaskRejection) -> Self {
-        Self::Task(refusal)
-    }
-}

@@ -188,3 +188,9 @@ impl fmt::Display for TaskRejection {
         f.write_str(&text)
     }
 }
+
+impl From<TaskRejection> for super::Rejection {
+    fn from(refusal: TaskRejection) -> Self {
+        Self::Task(refusal)
+    }
+}

@@ -6,7 +6,7 @@
 //!
 //! A fixed pace makes a large drain slow, because each batch waits for the loops of the leader. So
 //! a drain may speed up: each agent that has just moved quickly lets one more agent of its kind
-//! move. The pace then doubles until the starts queue up on the next nodes, and are no longer quick.
+//! move. The pace then doubles until the starts queue up on the next nodes, and become slow.
 
 use alloc::vec::Vec;
 

@@ -6,7 +6,7 @@
 //! Read `planner.rs` first: it chooses a node for an agent, and `rating.rs` says what speaks
 //! against a node. `failover.rs`, `pending.rs` and `shutdown.rs` decide which agents need a node,
 //! and `homes.rs` with which HOME they continue. `moves.rs` plans the moves that `healing`,
-//! `relocation`, `drain.rs` and `rebalance.rs` ask for, and `preparation.rs` finds the stalled ones.
+//! `relocation`, `drain.rs` and `rebalance.rs` ask for. `preparation.rs` finds the stalled ones.
 //! `groups.rs` keeps the members of a group apart, and `keepers.rs` spreads the copies of HOMEs.
 //! `loss_check.rs` refuses agents that the cluster could not keep running, `explain.rs`
 //! gives reasons to users, `versions.rs` chooses the version of a runtime for new agents, and

@@ -1,6 +1,6 @@
 //! Lists the earlier states on this node for the leader, and fetches those of other nodes.
 //!
-//! The states are fetched beside the updates of the copy, so that no acknowledgement waits for them.
+//! The states are fetched beside the updates of the copy, so no acknowledgement waits for them.
 
 use std::{
     collections::BTreeMap,

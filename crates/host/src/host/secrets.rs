@@ -1,4 +1,4 @@
-//! Lends the secrets of agents to the masks of logs, and removes them when an agent leaves or stops.
+//! Lends the secrets of agents to the masks of logs, and removes them as an agent leaves or stops.
 
 use std::time::Duration;
 

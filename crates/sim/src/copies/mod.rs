@@ -11,7 +11,7 @@
 //! | `host.rs` | leases, orders and starts |
 //! | `acknowledging.rs`, `rounds.rs` | writes, their copies, and a node's calls for lists |
 //! | `log.rs`, `leader.rs`, `reports.rs`, `healing.rs` | the log and its leader |
-//! | `judge.rs`, `service.rs`, `excuses.rs` | the promises about writes and service, and their limits |
+//! | `judge.rs`, `service.rs`, `excuses.rs` | the promises, and their limits |
 
 /// Adds a line to the story, if the world tells one.
 macro_rules! tell {

@@ -19,7 +19,7 @@
 //! - No agent ends while a call has reached it.
 //! - Every called agent starts in the end, if it fits beside the agents that stay busy.
 //! - The fleet with the least memory comes next, with its oldest call. A later start passes that
-//!   call only into memory that the call does not need, unless agents that stay busy block the call.
+//!   call only into memory that the call leaves free, unless agents that stay busy block the call.
 //! - A fleet that has a place leaves room for the largest agent of any other fleet.
 
 use alloc::{collections::BTreeMap, vec::Vec};
