@@ -375,7 +375,9 @@ impl Task {
             self.idling.begin(async move {
                 tokio::select! {
                     () = rest.until(|state| state != RestState::Stopped) => {}
-                    () = Sleep::before(note.next_job_ms).until_job() => rest.on(&[RestEvent::JobDue]),
+                    () = Sleep::before(note.next_job_ms).until_job() => {
+                        rest.on(&[RestEvent::JobDue]);
+                    }
                 }
                 Step::Waited(RestState::Stopped)
             });
