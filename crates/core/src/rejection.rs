@@ -283,7 +283,7 @@ pub enum Rejection {
     /// The bounds or the purge of a fleet forbid the command.
     Fleet(FleetName, FleetRejection),
     /// The command states this id, whose fleet, agent or grant is gone.
-    IdMismatch(crate::model::UniqueId),
+    IdMismatch(String),
 }
 
 impl Rejection {
@@ -486,7 +486,7 @@ impl Rejection {
             }
             R::Task(refusal) => refusal.subject(),
             R::Fleet(fleet, _) => fleet.to_string(),
-            R::IdMismatch(id) => id.to_string(),
+            R::IdMismatch(id) => id.clone(),
             R::BlockSize(size) => size.to_string(),
             R::Limits(limit) => limit.what.to_string(),
             R::LimitReached { what, .. } => (*what).to_string(),

@@ -83,6 +83,6 @@ impl Gate {
         let succeeded = raft.read(|state| {
             ids.iter().find(|id| state.unique_id(&id.name).is_some_and(|now| now != **id)).cloned()
         });
-        succeeded.map_or(Ok(()), |id| Err(from_rejection(&Rejection::IdMismatch(id))))
+        succeeded.map_or(Ok(()), |id| Err(from_rejection(&Rejection::IdMismatch(id.to_string()))))
     }
 }

@@ -305,7 +305,10 @@ fn only_a_renewal_keeps_the_space_of_a_grant() {
 
     let revoke = command(Operation::RevokeGrant(RevokeGrant { name: first.name.clone() }));
     let late = Command { if_ids: vec![first.unique_id()], ..revoke.clone() };
-    assert_eq!(cluster.send(&late), Err(Rejection::IdMismatch(first.unique_id())));
+    assert_eq!(
+        cluster.send(&late),
+        Err(Rejection::IdMismatch(alloc::format!("{}", first.unique_id())))
+    );
     cluster.send(&Command { if_ids: vec![renewed.unique_id()], ..revoke }).unwrap();
     cluster.run(Operation::CreateGrant(grant(&fleet(0), "app", 3))).unwrap();
     assert_ne!(cluster.state.grants()[&first.name].space, first.space);

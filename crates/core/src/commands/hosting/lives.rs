@@ -91,7 +91,7 @@ pub(in crate::commands) fn check_ids(state: &State, command: &Command) -> Result
     };
     let holds = |id: &UniqueId| state.unique_id(&id.name).as_ref().or(purged) == Some(id);
     match command.if_ids.iter().find(|id| !holds(id)) {
-        Some(id) => Err(Rejection::IdMismatch(id.clone())),
+        Some(id) => Err(Rejection::IdMismatch(alloc::format!("{id}"))),
         None => Ok(()),
     }
 }
