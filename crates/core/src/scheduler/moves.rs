@@ -237,6 +237,8 @@ impl Planning<'_> {
 
     fn serve_postponed(&mut self) {
         let state: &State = self.planner.state();
+        let preparations = self.facts.preparations;
+        self.postponed.sort_by_key(|(_, request)| preparations.turn(&request.agent));
         for (cause, Request { agent, goal, barred, .. }) in core::mem::take(&mut self.postponed) {
             if let Some(agent) = state.agent(&agent).filter(|it| !self.has_move(it)) {
                 self.find_node(cause, agent, goal, &barred);

@@ -24,11 +24,21 @@ pub enum Obstacle {
     Work,
 }
 
+/// The order in which moves with failing copies get scarce room. They take turns, because only a
+/// further attempt shows that a copy works again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Turn {
+    Trying,
+    Waiting,
+    Failed,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Preparation {
     to: NodeId,
     since_ms: u64,
     stall: Option<Obstacle>,
+    turn: Turn,
 }
 
 /// The moves of the last plan that have not begun.
@@ -57,19 +67,25 @@ impl Preparations {
                 Some(Obstacle::Copy) => known.and_then(|it| it.stall),
                 _ => obstacle.filter(|_| now_ms.saturating_sub(since_ms) >= STALLED_MS),
             };
-            (agent, Preparation { to, since_ms, stall })
+            let has_failed: bool = obstacle == Some(Obstacle::FailingCopy);
+            let turn: Turn = if has_failed { Turn::Failed } else { Turn::Trying };
+            (agent, Preparation { to, since_ms, stall, turn })
         };
         // A failing copy that has lost its room must not take the room back as a new move.
         let without_room = plan.waits.iter().filter(|it| it.2 == Wait::NoRoom);
         let still_failing = without_room
             .filter(|it| self.stall(&it.1) == Some(Obstacle::FailingCopy))
-            .map(|it| (it.1.clone(), self.0[&it.1]));
+            .map(|it| (it.1.clone(), Preparation { turn: Turn::Waiting, ..self.0[&it.1] }));
         self.0 = moves.into_iter().map(follow).chain(still_failing).collect();
     }
 
     /// Returns the node that gets the copy for an agent's move.
     pub(super) fn next_node(&self, agent: &AgentId) -> Option<NodeId> {
         Some(self.0.get(agent)?.to)
+    }
+
+    pub(super) fn turn(&self, agent: &AgentId) -> Option<Turn> {
+        Some(self.0.get(agent)?.turn)
     }
 
     /// Returns the obstacle that has stalled an agent's move.
