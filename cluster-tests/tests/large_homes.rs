@@ -13,7 +13,8 @@ fn await_problem(cluster: &Cluster, reason: &str) -> String {
     until(30, reason, || {
         let status: serde_json::Value =
             serde_json::from_str(&cluster.cli(&["status", "-o", "json"]).out).ok()?;
-        let problem = status["problems"].as_array()?.iter().find(|it| it["reason"] == reason)?;
+        let problem =
+            status["status"]["problems"].as_array()?.iter().find(|it| it["reason"] == reason)?;
         Some(problem.to_string())
     })
 }

@@ -8,7 +8,8 @@ use fleet_sim::{
 #[test]
 fn every_promise_holds() {
     let mut tally = Tally::default();
-    for seed in 0..200 {
+    // In the last world, two HOMEs whose copies have failed compete for the only room.
+    for seed in (0..200).chain([77_000_683]) {
         let replay = |broken| panic!("{broken:?}; replay: cargo xtask sim --moves 1 --seed {seed}");
         tally.add(&run(seed, None).unwrap_or_else(replay));
     }
