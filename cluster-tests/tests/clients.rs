@@ -114,8 +114,7 @@ impl Site {
             let file = self.write(file, &example(heading).replace("runtime: nanobot", runtime));
             let out = output_of(self.client(program).arg(&file));
             // The provider counts 100 tokens of input and 10 of output, at the prices 4 and 20.
-            // The bill has two calls: the test of the new key, and the chat.
-            let bill = if heading == "curl" { r#""costNanos":"1200000""# } else { "cost 0.0012\n" };
+            let bill = if heading == "curl" { r#""costNanos":"600000""# } else { "cost 0.0006\n" };
             assert!(out.contains("hello from large") && out.contains(bill), "{heading}: {out}");
             assert_eq!(self.cluster.json(&["fleet", "list"])["fleets"], json!([]), "{heading}");
             let refused = self.client(program).arg(file).env("TOKEN", "wrong").output().unwrap();
