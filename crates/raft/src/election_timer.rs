@@ -11,6 +11,8 @@ use std::{
 
 use fleet_types::LeaseTiming;
 
+use crate::type_config::Vote;
+
 /// Number of ticks by which the counts of two voters may differ after the same heartbeat.
 const SKEW_TICKS: u64 = 2;
 /// Number of refused pre-votes in a row which show that the others have a leader.
@@ -26,6 +28,8 @@ struct Ticks {
     refusals: u32,
     /// Values of `silent` at the first and the latest of the granted pre-votes in a row.
     supported: Option<(u64, u64)>,
+    /// The highest vote of this voter that the timer has seen.
+    vote: Option<Vote>,
 }
 
 /// The election timer of one voter. A tick is one heartbeat interval.
@@ -45,6 +49,7 @@ impl ElectionTimer {
             is_reluctant: false,
             refusals: 0,
             supported: None,
+            vote: None,
         };
         Self { timeouts: shortest..=longest, ticks: Mutex::new(ticks) }
     }
@@ -62,6 +67,25 @@ impl ElectionTimer {
         let ticks: &mut Ticks = &mut self.ticks();
         *ticks =
             Ticks { silent: 0, due: self.random_timeout(), refusals: 0, supported: None, ..*ticks };
+    }
+
+    /// Starts the timer again if this voter has a new `vote`, for itself or for another voter.
+    /// Returns whether the vote is new.
+    pub(crate) fn note_vote(&self, vote: Vote) -> bool {
+        let is_new: bool = vote > *self.ticks().vote.get_or_insert(vote);
+        if is_new {
+            self.ticks().vote = Some(vote);
+            self.reset();
+        }
+        is_new
+    }
+
+    /// Returns whether this voter, whose present vote is `own`, supports the pre-vote of another.
+    ///
+    /// A pre-vote may have waited for the sync of that vote. Support would then let a second
+    /// candidate replace the first, and cost two more syncs while the leases run out.
+    pub(crate) fn supports_pre_vote(&self, own: Vote) -> bool {
+        !self.note_vote(own) && self.misses_leader()
     }
 
     pub(crate) fn set_reluctant(&self, is_reluctant: bool) {
@@ -137,6 +161,21 @@ mod tests {
         timer.set_reluctant(true);
         timer.reset();
         assert!((28..=35).contains(&ticks_until_it_stands(&timer)));
+    }
+
+    #[test]
+    fn a_voter_that_has_just_voted_supports_no_second_candidate() {
+        let timer = following();
+        let of_lost_leader = Vote::new_committed(1, 1);
+        timer.note_vote(of_lost_leader);
+        (0..10).for_each(|_| _ = timer.tick());
+        assert!(timer.supports_pre_vote(of_lost_leader));
+        assert!(!timer.supports_pre_vote(Vote::new(2, 7)));
+
+        // The ticks read the vote from metrics that may lag.
+        (0..10).for_each(|_| _ = timer.tick());
+        timer.note_vote(of_lost_leader);
+        assert!(timer.supports_pre_vote(Vote::new(2, 7)));
     }
 
     #[test]

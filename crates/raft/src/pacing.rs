@@ -102,14 +102,9 @@ async fn start_elections(
     period: Duration,
 ) -> Result<(), Fatal<TypeConfig>> {
     let mut ticks: Interval = ticks(period);
-    let mut previous: Vote = vote(raft);
     loop {
         ticks.tick().await;
-        let current: Vote = vote(raft);
-        if current != previous {
-            previous = current;
-            timer.reset();
-        } else if timer.tick() && !leads(raft) {
+        if !timer.note_vote(vote(raft)) && timer.tick() && !leads(raft) {
             // A leader's timer runs, too, so that openraft alone decides about its pre-votes.
             release_leader(raft, own).await?;
             raft.trigger().elect(true).await?;

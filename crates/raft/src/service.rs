@@ -71,7 +71,7 @@ impl Service {
         }
         if is_pre_vote {
             let mut answer: VoteResponse<TypeConfig> = raft.pre_vote(request).await?;
-            answer.vote_granted &= misses_leader;
+            answer.vote_granted &= misses_leader && election_timer.supports_pre_vote(answer.vote);
             return Ok(answer);
         }
         let answer: VoteResponse<TypeConfig> = raft.vote(request).await?;
