@@ -184,8 +184,8 @@ pub(crate) fn find(state: &State, meters: &Meters, links: &Links, caller: &Calle
             && state.fleet_agents(&it.name).any(needs_routes)
     };
     for fleet in state.fleets().values().filter(is_watched) {
-        found.extend(state.fleet_agents(&fleet.name).filter_map(|it| reports.search_by_words(it)));
-        found.extend(state.fleet_agents(&fleet.name).filter_map(|it| reports.outdated_files(it)));
+        let of_knowledge = |it: &Agent| [reports.search_by_words(it), reports.outdated_files(it)];
+        found.extend(state.fleet_agents(&fleet.name).flat_map(of_knowledge).flatten());
         for name in fleet.models.routes.keys() {
             if let Some((lack, action)) = reports.lack(state, fleet, name) {
                 let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);

@@ -12,7 +12,7 @@ const NODES: u64 = 3;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Most visits in an idle minute. A loop that looks at each record once a second adds 60. Give such
 /// a loop a topic or a deadline, and leave these limits alone.
-const VISITS_PER_AGENT: u64 = 85;
+const VISITS_PER_AGENT: u64 = 80;
 /// The renewals of a node's lease make 120 of these visits.
 const VISITS_PER_NODE: u64 = 360;
 
