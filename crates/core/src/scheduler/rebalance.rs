@@ -43,7 +43,9 @@ use crate::{
     capacity::{Density, Load, NodeCapacity, Order, is_small},
     commands::{EvictAgents, Eviction},
     constraints,
-    model::{Agent, Cause, Desired, Lifecycle, Node, Placement, accepts_agents, is_trusted},
+    model::{
+        Agent, Cause, Desired, HomeMode, Lifecycle, Node, Placement, accepts_agents, is_trusted,
+    },
     scheduler::{by_priority, groups::Groups, spread::Fleets},
     state::{State, placing::is_restricted},
 };
@@ -159,6 +161,8 @@ pub(crate) fn is_movable(agent: &Agent) -> bool {
     agent.lifecycle == Lifecycle::Live
         && agent.desired == Desired::Running
         && agent.spec.class != AgentClass::Pinned
+        // The agent would leave its files behind, which no gain in balance is worth.
+        && agent.spec.wants.home.mode() != HomeMode::Local
         && !is_leaving(agent)
         && !agent.placement.as_ref().is_some_and(Placement::is_chosen)
 }

@@ -192,6 +192,21 @@ fn the_agent_that_levels_most_moves_first() {
     assert_eq!(moved.map(|bytes| bytes >> 28).collect::<Vec<_>>(), [100, 4, 4]);
 }
 
+#[test]
+fn the_balance_moves_no_agent_away_from_its_local_home() {
+    for (mode, stays) in [(HomeMode::Follow, false), (HomeMode::Local, true)] {
+        let size = Size { ports: 399, memory_gib: 8, rack: 0, version: 1 };
+        let (mut state, nodes) = cluster(&[size; 2]);
+        let mut spec = asking(Ask { memory: 4, ..PLAIN });
+        spec.wants.home.mode = Some(mode);
+        for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+            let (node, rule) = (Some(nodes[0]), Admission::Unchecked);
+            create(&mut state, 2_000, fleet(0), name, node, spec.clone(), rule).unwrap();
+        }
+        assert_eq!(rebalance::moves(&state, 10).is_empty(), stays);
+    }
+}
+
 /// A node is full of pinned agents, so the departure of another agent would not relieve it.
 #[test]
 fn no_agent_moves_without_a_benefit() {
