@@ -149,7 +149,7 @@ fn slow_an_agent_waits_rather_than_forget_what_it_did() {
         let message = agent["stateMessage"].as_str()?.to_owned();
         message.contains("agent home accept f/a").then_some(message)
     });
-    assert!(waits.contains("older than it allows"), "{waits}");
+    assert!(waits.starts_with(&format!("its node n{node} is down, and ")), "{waits}");
     assert_eq!(cluster.agent("f/a")["generation"], "1");
 
     cluster.mend(node);

@@ -30,7 +30,7 @@ use futures::{
 use tokio::sync::oneshot;
 use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
 
-use super::Api;
+use super::{Api, home_waits::HomeWait};
 
 /// Longest time to wait for a node's list of HOMEs.
 pub(crate) const LIST_MAX: Duration = Duration::from_secs(5);
@@ -105,10 +105,14 @@ impl Api {
         if !waits_for_home(agent) {
             return;
         }
+        let wait = HomeWait::of(state, &self.copies, agent);
+        if let Some(cause) = wait.cause() {
+            shown.state_message = cause;
+        }
         shown.state_message += &copies_out_of_reach(state, agent);
         shown.state_message += &format!(
             ". Bring its node back, or let it start with {}: `fleet-cluster agent home accept {}`",
-            self.fallback(state, agent),
+            wait.fallback(),
             agent.id
         );
         if let Some(backups) = state.backups().filter(|it| it.complete > agent.created) {
@@ -118,26 +122,6 @@ impl Api {
                 agent.id
             );
         }
-    }
-
-    /// Describes the state with which a waiting agent would start if an operator accepted the loss.
-    fn fallback(&self, state: &State, agent: &Agent) -> String {
-        let known = self.copies.known(state, [&agent.id].into_iter());
-        let Some((node, current)) = known.best_for(state, &agent.id) else {
-            return "an empty HOME".into();
-        };
-        let is_damaged =
-            self.copies.of(agent).iter().any(|it| it.node == node && it.report.is_damaged);
-        let node = node_name(state, node);
-        if is_damaged {
-            return format!("the damaged copy on {node}, in which some files are wrong or missing");
-        }
-        if current == Timestamp(0) {
-            return format!("the earlier HOME on {node}, whose age is unknown");
-        }
-        let left = if agent.left == Timestamp(0) { agent.created } else { agent.left };
-        let behind = seconds(left.0.saturating_sub(current.0));
-        format!("the copy on {node}, which lacks at most the last {behind}")
     }
 
     pub(super) fn host_of(&self, state: &State, node: NodeId) -> Option<HostOf> {
@@ -359,7 +343,9 @@ impl HomeService for Api {
         let agent = resource::parse_agent("name", &request.name)?;
         let consequence = self.read(|state| {
             let waiting = state.agent(&agent).filter(|agent| waits_for_home(agent));
-            waiting.map(|agent| format!("starts with {}", self.fallback(state, agent)))
+            waiting.map(|agent| {
+                format!("starts with {}", HomeWait::of(state, &self.copies, agent).fallback())
+            })
         });
         let consequence = consequence.await?.unwrap_or_default();
         let operation = Operation::AcceptHome(AcceptHome { agent });

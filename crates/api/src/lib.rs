@@ -34,6 +34,7 @@ mod fleet;
 mod grant;
 mod home;
 mod home_files;
+mod home_waits;
 mod hosting;
 mod interruption;
 mod join;

@@ -11,16 +11,16 @@ use std::{
 
 use fleet_control::{
     auth::caller::Caller,
-    leader::{Meters, Observed},
+    leader::{Meters, Observed, homes::copies::Copies},
     lease::table::Leases,
 };
-use fleet_core::{Desired, State};
+use fleet_core::{Desired, State, scheduler::pending::waits_for_home};
 use fleet_proto::v1::Problem;
 use fleet_types::{AgentId, FleetName, SecretName};
 use tokio::task::yield_now;
 
 use super::{absences::Absences, memory_problems::RestWishes, overview::Facts, problems};
-use crate::Api;
+use crate::{Api, home_waits::HomeWait};
 
 /// Agents in a page. Reading a page takes less than a millisecond.
 const PAGE: usize = 500;
@@ -41,6 +41,7 @@ pub(crate) struct AgentCounts {
     absences: Arc<Absences>,
     leases: Arc<Leases>,
     meters: Arc<Meters>,
+    copies: Arc<Copies>,
     /// The facts about each agent, in the order of the names; none if nobody has asked for them.
     pub(crate) facts: Option<Vec<(AgentId, Facts)>>,
 }
@@ -70,7 +71,12 @@ impl AgentCounts {
             let condition = observed.condition(state, agent, &self.leases, &self.meters);
             self.absences.follow_queue(observed, agent, &condition);
             let absence = self.absences.note(&self.leases, agent, &condition);
-            let found = problems::of_agent(state, observed, agent, &condition, absence);
+            let mut found = problems::of_agent(state, observed, agent, &condition, absence);
+            if let Some(pending) = found.first_mut().filter(|it| it.reason == "AGENT_PENDING")
+                && waits_for_home(agent)
+            {
+                HomeWait::of(state, &self.copies, agent).explain(pending);
+            }
             if let Some(facts) = &mut self.facts {
                 facts.push((id.clone(), Facts::of(agent, seen_state, found.first(), observed)));
             }
@@ -130,6 +136,7 @@ impl Api {
             absences: self.board.absences.clone(),
             leases: self.leases.clone(),
             meters: self.meters.clone(),
+            copies: self.copies.clone(),
             ..empty
         };
         let next = |counts: &mut AgentCounts, after| {

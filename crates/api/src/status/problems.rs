@@ -15,7 +15,7 @@ use fleet_core::{
     model::{AgentSpec, Backups, Network, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
-        pending::{waits_for, waits_for_home, waits_for_its_node},
+        pending::{waits_for, waits_for_its_node},
     },
 };
 use fleet_proto::{
@@ -550,18 +550,7 @@ fn agent_problem(
         && let Some(reason) = waits_for(state, agent)
     {
         let message = format!("agent {} waits: {}", agent.id, pending(reason, &agent.spec));
-        let action = match waits_for_home(agent) {
-            true if agent.writes().are_uncopied => {
-                "bring its node back, which has acknowledged messages that no copy has; \
-                     `fleet-cluster agent home accept` goes on without them"
-            }
-            true => {
-                "bring its node or its keeper back, which loses nothing; `fleet-cluster agent home \
-                 accept` starts it now without its latest writes, and `fleet-cluster agent get` \
-                 says how many seconds of them"
-            }
-            false => "`fleet-cluster agent explain` shows what would help",
-        };
+        let action = "`fleet-cluster agent explain` shows what would help";
         return Some(problem("AGENT_PENDING", message, action));
     }
     let line = observed.report_on(agent, |it| it.double_run.clone()).unwrap_or_default();

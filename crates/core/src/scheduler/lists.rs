@@ -15,7 +15,7 @@
 
 use alloc::vec::Vec;
 
-use fleet_types::{AgentClass, Gap, NodeId, Owner, StateNumber, Timestamp};
+use fleet_types::{AgentClass, Gap, Generation, NodeId, Owner, StateNumber, Timestamp};
 
 use super::homes::KnownHome;
 pub use crate::commands::cluster::revoke_lease::is_safe_to_fence;
@@ -138,8 +138,14 @@ pub fn find_setback(agent: &Agent, known: &[KnownHome], gaps: &[Gap]) -> Option<
 /// Returns the record for the HOME of `generation` on `node`, if a failover has left that HOME
 /// behind, and the log does not know yet that it has further writes.
 pub fn abandoned_home(agent: &Agent, node: NodeId, generation: u64) -> Option<NewerState> {
-    agent.placement.as_ref().filter(|it| it.evidence != Evidence::ConfirmedEmpty)?;
-    agent.former.filter(|(former, last)| (*former, last.0) == (node, generation))?;
+    let is_left_by_last_move: bool = agent.placement.as_ref()?.evidence != Evidence::ConfirmedEmpty
+        && agent.former == Some((node, Generation(generation)));
+    // The agent may have moved on several times before the node of its loss returns.
+    let has_lost_writes: bool =
+        generation < agent.generation.0 && agent.writes().loss.is_some_and(|it| it.0 == node);
+    if !is_left_by_last_move && !has_lost_writes {
+        return None;
+    }
     let newer = NewerState {
         agent: agent.id.clone(),
         generation: agent.generation,

@@ -7,7 +7,7 @@ use crate::{
     commands::{NewList, NoteNewerStates, RevokeLease, SetCopyLists},
     scheduler::{
         homes::{Homes, KnownHome},
-        lists::{Setback, find_setback, is_safe_to_fence, mark_behind},
+        lists::{Setback, abandoned_home, find_setback, is_safe_to_fence, mark_behind},
     },
     tests::fixtures::command,
     *,
@@ -70,6 +70,19 @@ fn only_a_loose_agent_goes_on_by_itself_with_a_copy_that_is_not_listed() {
         assert_eq!((placed(&state), has_loss(&state)), (Some((nodes[1], None)), true));
         assert!(!is_told_whole(&state));
     }
+}
+
+#[test]
+fn the_home_with_the_lost_writes_is_examined_after_further_moves() {
+    let (mut state, nodes) = with_list();
+    let former_keeper = homes(vec![numbered(nodes[1], 3, 1)]);
+    lose(&mut state, &former_keeper);
+    assert!(commit(&mut state, Operation::AcceptHome(AcceptHome { agent: id() })));
+    place(&mut state, &former_keeper);
+    let mut moved = state.agent(&id()).unwrap().clone();
+    (moved.former, moved.generation) = (Some((nodes[2], Generation(2))), Generation(3));
+    assert!(abandoned_home(&moved, nodes[0], 1).is_some());
+    assert_eq!(abandoned_home(&moved, nodes[1], 1), None);
 }
 
 #[test]

@@ -123,11 +123,14 @@ fn an_agent_that_has_lost_its_node_and_its_keeper_waits_for_a_person() {
                 break;
             }
         }
-        bed.node(keeper(bed).await).fall_silent();
+        let lost_keeper = keeper(bed).await;
+        bed.node(lost_keeper).fall_silent();
         bed.node(2).fall_silent();
         sleep(LONG).await;
         let problem = bed.problem("AGENT_PENDING").await.unwrap();
-        assert!(problem.action.contains("agent home accept"), "{problem:?}");
+        let cause = format!("its node n2 is down, and its keeper n{lost_keeper}, which had all");
+        assert!(problem.message.contains(&cause), "{problem:?}");
+        assert!(problem.action.contains("accept f/a` starts it now with"), "{problem:?}");
         let request = AcceptHomeRequest { name: agent_name("f/a"), ..Default::default() };
         HomeServiceClient::new(bed.admin()).accept_home(request).await.unwrap();
         bed.wait_ready("f/a").await;

@@ -29,10 +29,14 @@ pub async fn run(
     let state = states::find(&all, typed, node)?;
     check_placed(client, &name).await?;
     let when = match &state.time {
-        Some(time) => format!("{} ago", age(Some(time))),
-        None => format!("generation {}", state.generation),
+        // The last write of such a state may be much older than its time.
+        Some(time) if state.state.starts_with("left-") => {
+            format!("that was set aside {} ago", age(Some(time)))
+        }
+        Some(time) => format!("of {} ago", age(Some(time))),
+        None => format!("of generation {}", state.generation),
     };
-    let new = format!("its HOME of {when}, {}/{}", state.node_display_name, state.state);
+    let new = format!("its HOME {when}, {}/{}", state.node_display_name, state.state);
     let begin = ReplaceHomeRequest {
         name: name.clone(),
         node: state.node.clone(),
