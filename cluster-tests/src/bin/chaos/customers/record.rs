@@ -124,7 +124,8 @@ pub struct Record {
     pub samples: Vec<StatusSample>,
     /// Time at which `status` first had a problem other than a hint, by subject and reason.
     pub first_named: BTreeMap<(String, String), Duration>,
-    /// Messages of the problems with which `status` has named a possible loss.
+    /// Messages of the problems with which `status` has named a possible loss, or an
+    /// acknowledgement without a copy.
     pub losses: BTreeSet<String>,
     /// Number of calls that the first provider of the route has got.
     pub first_provider_calls: usize,

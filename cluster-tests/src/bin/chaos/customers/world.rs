@@ -226,7 +226,8 @@ impl World {
             let key = (problem.subject.clone(), problem.reason.clone());
             self.record().first_named.entry(key).or_insert(self.now());
         }
-        let losses = problems.iter().filter(|it| it.is_loss).map(|it| it.message.clone());
+        let may_lose = |it: &&Problem| it.is_loss || it.reason == "ANSWERS_UNCOPIED";
+        let losses = problems.iter().filter(may_lose).map(|it| it.message.clone());
         self.record().losses.extend(losses);
         let reasons: Vec<String> =
             problems.iter().map(|it| format!("{} {}", it.reason, it.subject)).collect();
