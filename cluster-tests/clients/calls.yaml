@@ -169,6 +169,7 @@ empty:
   - [DeleteSchedule, *schedule]
   - [DeleteSecret, {name: fleets/f/secrets/spare}]
   - [DeleteNotifier, *hook]
+  - [ConfirmGrant, {name: grants/app}]
   - [RevokeGrant, {name: grants/app}]
   - [RevokeToken, {name: $CreateToken.token.name}]
   - [DeleteAgent, {name: fleets/g/agents/b}]

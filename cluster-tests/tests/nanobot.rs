@@ -202,6 +202,12 @@ fn restore_around_an_erasure(runtime: &'static str) -> Result<()> {
     bots.cluster.ok(&["conversation", "erase", &name, GUEST, "--yes"]);
     say(&mut bots, 2, 82)?;
     bots.cluster.ok(&["agent", "home", "export", &name, &after]);
+    // Neither HOME knows these guests.
+    for (order, guest) in
+        [("block", "telegram:98"), ("block", "telegram:99"), ("unblock", "telegram:99")]
+    {
+        bots.cluster.ok(&["conversation", order, &name, guest]);
+    }
 
     bots.cluster.ok(&["agent", "stop", &name]);
     bots.cluster.ok(&["agent", "home", "import", &name, &before]);
@@ -209,6 +215,8 @@ fn restore_around_an_erasure(runtime: &'static str) -> Result<()> {
     assert!(early.code != 0 && early.err.contains("`agent start`"), "{early:?}");
     bots.cluster.ok(&["agent", "start", &name]);
     assert_eq!(texts(&bots, &name), [false, true, false]);
+    let listed = bots.cluster.ok(&["conversation", "list", &name, "-o", "json"]);
+    assert!(listed.contains("telegram:98") && !listed.contains("telegram:99"), "{listed}");
     say(&mut bots, 2, 83)?;
 
     bots.cluster.ok(&["agent", "home", "import", &name, &after]);

@@ -3,6 +3,7 @@
 use std::{fs, path::Path, time::Instant};
 
 use cluster_tests::{CALM, Cluster, Said, until};
+use serde_json::Value;
 
 use crate::backup_target::{KEEP_TWO, create, ids, memory, remember, restic};
 
@@ -44,6 +45,31 @@ fn populate(cluster: &Cluster) -> [String; 2] {
     [paid, cluster.ok(&["task", "submit", "f/payer", "sleep 3600"])].map(|it| it.trim().to_owned())
 }
 
+/// Creates a grant, and returns the path of its context.
+fn grant(cluster: &Cluster, name: &str) -> String {
+    let file = cluster.shared().join(format!("{name}.json")).to_str().unwrap().to_owned();
+    cluster.ok(&["access", "grant", name, "--role", "viewer", "--save", &file]);
+    file
+}
+
+/// The restored backup has both grants, and only a later backup knows of the revocation.
+fn assert_no_grant_returns_unasked(cluster: &Cluster, kept: &str, revoked: &str) {
+    let whoami = |file: &str| {
+        let read = |path: &Path| serde_json::from_slice::<Value>(&fs::read(path).unwrap()).unwrap();
+        let mut context = read(Path::new(file));
+        // The grant's own context names the lost voter.
+        context["endpoints"] = read(&cluster.context())["endpoints"].take();
+        fs::write(file, context.to_string()).unwrap();
+        cluster.on(2, &["--context", file, "access", "whoami"], "")
+    };
+    assert!(whoami(kept).err.contains("access confirm kept"), "{:?}", whoami(kept));
+    assert!(cluster.cli(&["status"]).out.contains("GRANTS_UNCONFIRMED"));
+    cluster.ok(&["access", "confirm", "--all"]);
+    assert_eq!(whoami(kept).code, 0);
+    assert!(whoami(revoked).err.contains("was revoked"), "{:?}", whoami(revoked));
+    assert!(!cluster.cli(&["status"]).out.contains("GRANTS_UNCONFIRMED"));
+}
+
 /// Returns the loss that the events state for an agent, in seconds.
 fn stated_loss(cluster: &Cluster) -> f64 {
     let events = cluster.ok(&["events"]);
@@ -55,6 +81,7 @@ fn stated_loss(cluster: &Cluster) -> f64 {
 fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() {
     let mut cluster = Cluster::hosts(1).form(1, CALM);
     let [paid, open] = populate(&cluster);
+    let [kept, revoked] = ["kept", "revoked"].map(|name| grant(&cluster, name));
     let (before, folder) = (cluster.shared().join("before"), cluster.shared().join("backups"));
     fs::create_dir(&before).unwrap();
     let set = cluster.cli(&[&["backup", "to", before.to_str().unwrap()], &KEEP_TWO[..]].concat());
@@ -62,6 +89,7 @@ fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() 
     let first_ended = Instant::now();
     remember(&cluster, "f/odd", "bad");
     shell(&cluster, "f/hurt", "head -c 400K /dev/urandom > large");
+    cluster.ok(&["access", "revoke", "revoked"]);
     cluster.ok(&["backup", "now"]);
     let earlier = ids(&cluster);
     cluster.power_off(1);
@@ -101,4 +129,5 @@ fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() 
     assert_eq!(memory(&cluster, "f/odd"), "f/odd");
     assert!(cluster.ok(&["agent", "home", "list", "f/odd"]).contains("left-"));
     assert!(stated_loss(&cluster) >= lost);
+    assert_no_grant_returns_unasked(&cluster, &kept, &revoked);
 }

@@ -44,6 +44,10 @@ export class Stage {
   launch;
   /** While true, one turn uses up a guest's share of the budget. */
   isShareTiny = false;
+  /** While true, the node takes no report of a STOP or an UNLINK. */
+  lacksLeader = false;
+  /** @type {string[]} The reports that the node has taken, each with method and path. */
+  reported = [];
   #modelUrl = "";
   #routeUrl = "";
   /** @type {import("node:child_process").ChildProcess | undefined} */
@@ -115,6 +119,11 @@ export class Stage {
     const { url, method, headers } = request;
     if (url.startsWith("/budget/guest")) {
       response.end(JSON.stringify({ spent: this.isShareTiny && /input=[1-9]/.test(url) }));
+      return;
+    }
+    if (url.startsWith("/home/")) {
+      if (!this.lacksLeader) this.reported.push(`${method} ${url}`);
+      response.writeHead(this.lacksLeader ? 503 : 200).end("{}");
       return;
     }
     // A scene's 402 stands for the node's own refusal at a spent budget.

@@ -208,6 +208,14 @@ const OF_FAULTS = {
     assert.deepEqual(due.guests, [hashOf("WhatsApp:+15550001")], "the leader has another hash");
     host.write(`${host.home}/${name}`, JSON.stringify({ ...due, guests: [hashOf(guest.id)] }));
   },
+  /** Names the present guest as a node does in a HOME that is older than a block or a STOP. */
+  protection_due({ stage: { host, reported }, guest }, list) {
+    const name = list === "blocks" ? guest.id : reported.at(-1).split("/").at(-1);
+    const due = { blocks: [], opt_outs: [], [list]: [name] };
+    host.write(`${host.home}/.fleet-protections-due.json`, JSON.stringify(due));
+  },
+  lacks_leader: ({ stage }, lacks) => Object.assign(stage, { lacksLeader: lacks, reported: [] }),
+  reported: (scene, expected) => scene.await("a report to the node", () => scene.stage.reported.at(-1), expected),
   fixture: (_, [name, into]) =>
     fs.cpSync(`${ROOT}/cluster-tests/fixtures/${name}`, into, { recursive: true }),
   /** Makes the stored waits of a stopped gateway some seconds older. */

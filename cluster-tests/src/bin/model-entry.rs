@@ -67,6 +67,16 @@ impl Backend for NoNode {
         no_node()
     }
 
+    async fn record_protection(
+        &self,
+        _: &AgentId,
+        _: fleet_proto::host::guest_protection::Kind,
+        _: &str,
+        _: bool,
+    ) -> Result<(), Status> {
+        no_node()
+    }
+
     async fn open_route(&self, _: &AgentId) -> Result<Box<dyn Connection>, Status> {
         no_node()
     }

@@ -9,7 +9,7 @@ use fleet_control::auth::{
 };
 use fleet_core::{
     Operation, Outcome, Rejection, Role, State,
-    commands::{AcceptInvitation, CreateGrant, EndCertificates, RevokeGrant},
+    commands::{AcceptInvitation, ConfirmGrant, CreateGrant, EndCertificates, RevokeGrant},
     model::{Grant, GrantRole, Right, SitePart},
 };
 use fleet_proto::{
@@ -17,9 +17,9 @@ use fleet_proto::{
     error::{from_rejection, invalid_field, status},
     resource,
     v1::{
-        self, CreateGrantRequest, CreateGrantResponse, EndCertificatesRequest,
-        EndCertificatesResponse, GetCallerRequest, GetCallerResponse, ListGrantsRequest,
-        ListGrantsResponse, RevokeGrantRequest, RevokeGrantResponse,
+        self, ConfirmGrantRequest, ConfirmGrantResponse, CreateGrantRequest, CreateGrantResponse,
+        EndCertificatesRequest, EndCertificatesResponse, GetCallerRequest, GetCallerResponse,
+        ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest, RevokeGrantResponse,
         grant_service_server::GrantService,
     },
 };
@@ -60,6 +60,7 @@ fn show(grant: &Grant) -> v1::Grant {
         fleet_ids: grant.fleets.iter().map(ToString::to_string).collect(),
         expire_time: grant.expires.map(timestamp),
         create_time: Some(timestamp(grant.created)),
+        unconfirmed: grant.is_unconfirmed,
     }
 }
 
@@ -151,6 +152,7 @@ fn parse(
         expires: None,
         created: Timestamp(0),
         space: None,
+        is_unconfirmed: false,
     };
     Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)?, renews: request.renew })
 }
@@ -262,6 +264,16 @@ impl GrantService for Api {
         let revoke = RevokeGrant { name: parse_name("name", &request.name)? };
         self.change(&request.request_id, &request, Operation::RevokeGrant(revoke)).await?;
         Ok(Response::new(RevokeGrantResponse {}))
+    }
+
+    async fn confirm_grant(
+        &self,
+        request: Request<ConfirmGrantRequest>,
+    ) -> Result<Response<ConfirmGrantResponse>, Status> {
+        let request = request.into_inner();
+        let confirm = ConfirmGrant { name: parse_name("name", &request.name)? };
+        self.change(&request.request_id, &request, Operation::ConfirmGrant(confirm)).await?;
+        Ok(Response::new(ConfirmGrantResponse {}))
     }
 
     async fn end_certificates(

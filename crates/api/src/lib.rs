@@ -8,7 +8,7 @@
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
 //!   `schedule.rs`.
 //! - `action.rs` collects the actions of agents from the nodes that have logged them.
-//! - `erasures.rs` remembers erased guests for the nodes of bots.
+//! - `erasures.rs` remembers erased and blocked guests for the nodes of bots.
 //! - `hosting/` has the owner's form of a bot, and copies, suspends and sums up fleets.
 //! - `manifest/` plans, applies and exports manifests, as a client of the other services.
 //! - `models.rs` checks the model routes in definitions, and `key_trials.rs` tries their keys.

@@ -4,7 +4,7 @@ use std::{net::SocketAddrV4, sync::Arc};
 
 use fleet_core::model::{Price, TokenCounts};
 use fleet_proto::{
-    host::{Addressee, HoldCallResponse, TellOutcomeRequest},
+    host::{Addressee, HoldCallResponse, TellOutcomeRequest, guest_protection::Kind},
     storage::StoredCall,
     v1::{Bot, Member, SearchKnowledgeResponse},
 };
@@ -132,6 +132,18 @@ pub trait Backend: Send + Sync {
     /// # Errors
     /// If the bot cannot write in the conversation, now or at all.
     async fn resume(&self, id: &AgentId, note: TellOutcomeRequest) -> Result<(), Status>;
+
+    /// Records an opt-out or the end of a link, so that no older HOME of a bot undoes it.
+    ///
+    /// # Errors
+    /// If the log may lack the change. The bot then repeats its report.
+    async fn record_protection(
+        &self,
+        id: &AgentId,
+        kind: Kind,
+        guest: &str,
+        is_lifted: bool,
+    ) -> Result<(), Status>;
 
     /// Returns whether a conversation is a test, and then records the call of a tool.
     fn note_test_call(&self, conversation: &str, tool: &str) -> bool;

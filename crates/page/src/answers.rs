@@ -61,6 +61,7 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
     let plain: &str = match (reason(status).unwrap_or_default().as_str(), status.code()) {
         ("GRANT_REVOKED", _) => "Your access was revoked.",
         ("GRANT_EXPIRED", _) => "Your access has expired.",
+        ("GRANT_UNCONFIRMED", _) => "Your access is off until the operator confirms it.",
         ("LOGIN_ENDED", _) => "Your login has ended. Log in again.",
         ("INVITATION_USED", _) => "This invitation was used already. Ask for a new one.",
         ("INVITATION_EXPIRED", _) => "This invitation has expired. Ask for a new one.",

@@ -22,6 +22,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("guides/placement.md#failover-policy", &["MOVES_PAUSED"]),
     ("guides/upgrade.md#restart-a-machine", &["NODE_HELD", "NODE_DRAINING"]),
     ("guides/backup.md#set-a-target", &["BACKUP_OLD"]),
+    ("guides/backup.md#restore-the-cluster", &["GRANTS_UNCONFIRMED"]),
     ("guides/backup.md#what-can-go-wrong", &["BACKUP_FAILING", "BACKUP_STALE"]),
     ("guides/manifests.md#what-can-go-wrong", &["CHANGE_STOPPED", "CHANGE_STALLED"]),
     ("guides/secrets.md#give-an-agent-a-secret", &["SECRET_MISSING"]),

@@ -29,6 +29,8 @@ mod hosting;
 mod lives;
 #[path = "golden_storage/outcomes.rs"]
 mod outcomes;
+#[path = "golden_storage/protections.rs"]
+mod protections;
 #[path = "golden_storage/replacements.rs"]
 mod replacements;
 #[path = "golden_storage/reseal.rs"]
@@ -543,6 +545,7 @@ fn numbered_operations() -> Vec<(usize, Op)> {
     let all = all.chain([(1, webhooks::with_sockets())]);
     let all = all.chain(compatibility::operations_with_keys().into_iter().enumerate());
     let all = all.chain(lives::operations().into_iter().enumerate());
+    let all = all.chain(protections::operations().into_iter().enumerate());
     all.chain(operations_with_bundles().into_iter().enumerate()).collect()
 }
 
@@ -570,6 +573,7 @@ fn all_records() -> impl Iterator<Item = core::Record> {
         .chain([tasks::approving().0, webhooks::limited().0])
         .chain(webhooks::set_aside())
         .chain(lives::records())
+        .chain(protections::records())
 }
 
 #[test]
@@ -688,6 +692,7 @@ fn every_kind_and_every_command_has_golden_bytes() {
         .chain(compatibility::operations())
         .chain(bounds::operations())
         .chain([bounds::erasing().1])
+        .chain(protections::operations())
         .chain(reseal::operations());
     assert_every_choice(&operations.map(command).collect::<Vec<_>>());
 }

@@ -527,6 +527,10 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "erased ids of guests that the cluster remembers: of a fleet, of one erasure",
             &[ERASED_GUESTS_MAX as u64, ERASED_IDS_MAX as u64],
         ),
+        row(
+            "blocks, and opt-outs, that the cluster remembers for a fleet",
+            &[PROTECTIONS_MAX as u64],
+        ),
         row("inputs of a task, and its result", &[TASK_FILES_BYTES_MAX, TASK_FILES_MAX as u64]),
         row(
             "results that a task follows, inputs of a fleet",

@@ -306,6 +306,8 @@ pub const BOT_HELD_CALLS_MAX: usize = 100;
 pub const ERASED_GUESTS_MAX: usize = 5_000;
 /// Most ids of one guest that an erasure records.
 pub const ERASED_IDS_MAX: usize = 64;
+/// Most blocks, and most opt-outs, that the cluster remembers for a fleet. The oldest goes first.
+pub const PROTECTIONS_MAX: usize = 2_000;
 /// Maximum size of a task's inputs, of its result, and of the results that it follows, in bytes.
 pub const TASK_FILES_BYTES_MAX: u64 = 100 << 20;
 /// Maximum number of files in the inputs or in the result of a task.

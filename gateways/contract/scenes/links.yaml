@@ -17,7 +17,7 @@ a link holds once its notice is read, and its end leaves no copy:
     - {say: Q4, read: A4, request_lacks: "marzipan|nougat"}
     - {guest: Ada, say: Q5, read: A5, request: "~nougat"}
     - {say: UNLINK, read: "~not linked", guest: Bo}
-    - {read: "~not linked", say: Q6}
+    - {read: "~not linked", reported: PUT /home/unlinked, say: Q6}
     - {read: A6, request_lacks: marzipan, settle: true}
     - {guest: Ada, owner: {op: erase}, home_lacks: [marzipan]}
 

@@ -142,6 +142,17 @@ an older HOME loses an erased guest before the first turn:
     # A kill right after the send would repeat the answer in the next scene.
     - {if: nanobot, settle: true}
 
+an older HOME gets the later blocks, also of a guest whom it does not know:
+  channels: [telegram]
+  steps:
+    - {say: Q1, read: A1, settle: true, stop: SIGTERM}
+    - {guest: Bo, protection_due: blocks, say: Q2 rudeness}
+    - {start: {}, report: {left: {blocked: ">0"}}, turns: {Q2: 0}}
+    - {guest: Ada, say: Q3, read: A3, settle: true}
+    # The block is an ordinary one from now on.
+    - {guest: Bo, owner: {op: unblock}, stop: SIGTERM, start: {}}
+    - {say: Q4, read: A4, request_lacks: rudeness}
+
 an empty HOME starts although an erasure is due:
   channels: [telegram]
   slow: {by: {openclaw: true}}

@@ -43,6 +43,18 @@ a repeat of an earlier message undoes no STOP and no START:
     - {send: *stop, settle: true}
     - {say: Q2, read: A2, report: {left: {repeat: 2}}}
 
+the node learns of STOP and START, and an older HOME gets the STOP back:
+  steps:
+    - {say: Q1, read: A1, settle: true, lacks_leader: true}
+    - {say: STOP, settle: true, stop: SIGTERM}
+    - {lacks_leader: false, start: {}, reported: "~^PUT /home/opt-outs/[0-9a-f]{20}$", stop: SIGTERM}
+    - {remove: "{home}/.nanobot/inbox/stopped.json", protection_due: opt_outs, start: {}, forget_sends: true}
+    - {say: Q2, report: {left: {blocked: 1}}, turns: {Q2: 0}, service: {sends: 0}}
+    - {say: START, reported: ~^DELETE /home/opt-outs/}
+    - {say: Q3, read: A3, settle: true, stop: SIGTERM}
+    - {fixture: [protections-1/unreported.json, "{home}/.nanobot/inbox/unreported.json"], start: {}}
+    - reported: DELETE /home/opt-outs/0123456789abcdef0123
+
 Twilio's refusal brings back a STOP that an older HOME lacks:
   steps:
     - {say: Q1, read: A1, settle: true}

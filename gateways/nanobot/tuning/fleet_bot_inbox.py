@@ -14,6 +14,7 @@ from fleet_bot import BOT
 from fleet_controls import controls, keep_forgetting, keep_unanswered, stop_typing
 from fleet_patch import find
 from fleet_questions import FORGED_NOTE, KEY, Inbox, Question
+from fleet_reports import reports
 from fleet_service import services
 from fleet_sessions import LINKS
 from fleet_store import spawn, warn
@@ -41,7 +42,11 @@ class BotInbox(Inbox):
             spawn(keep_forgetting())
 
     async def before_turns(self) -> None:
-        # The node writes this file into a HOME that is older than an erasure.
+        # The node writes these files into a HOME that is older than a block, a STOP or an erasure.
+        protections = Path.home() / ".fleet-protections-due.json"
+        if protections.exists():
+            find("fleet_restores:protect_again")(protections)
+        reports().resume()
         due = Path.home() / ".fleet-erasures-due.json"
         if due.exists():
             await find("fleet_restores:erase_again")(due)

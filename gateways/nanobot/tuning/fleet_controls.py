@@ -89,7 +89,8 @@ class Controls:
         if not inbox().lists.may_write(CONTROLS):
             way_out = "repair it, or rename it to controls.damaged"
             raise Refusal("refused", f"it cannot read ~/.nanobot/inbox/controls.json: {way_out}")
-        if max(len(blocked), len(taken_over)) > ENTRIES_MAX:
+        # A restored HOME with its later blocks can be over the limit.
+        if len(blocked) > max(ENTRIES_MAX, len(self.blocked)) or len(taken_over) > ENTRIES_MAX:
             raise Refusal("refused", f"it has {ENTRIES_MAX} blocks or takeovers: end one first")
         content = {"blocked": sorted(blocked), "taken_over": taken_over}
         inbox().store.write(CONTROLS, content)
@@ -98,6 +99,12 @@ class Controls:
             raise Refusal("refused", "it cannot write to its HOME: see `agent logs`")
         self.blocked = blocked
         self.taken_over = taken_over
+
+    def block_again(self, guests: set[str]) -> None:
+        """Takes effect at once, before an overdue job or an open message has its turn."""
+        self.blocked |= guests
+        content = {"blocked": sorted(self.blocked), "taken_over": self.taken_over}
+        inbox().store.write(CONTROLS, content)
 
     async def end_takeovers(self, *keys: str) -> None:
         kept = {key: it for key, it in self.taken_over.items() if key not in keys}

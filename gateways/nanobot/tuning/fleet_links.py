@@ -33,6 +33,7 @@ from fleet_linked import (
 from fleet_patch import Function, find, replaces
 from fleet_persona import CONTEXT
 from fleet_questions import KEY
+from fleet_reports import UNLINK_REPORT, reports
 from fleet_service import services
 from fleet_sessions import (
     LINKS,
@@ -253,6 +254,7 @@ async def answer(message: Any) -> bool:
         if not text:
             return False
         if text == UNLINKED:
+            reports().add(UNLINK_REPORT)
             # If this message runs again after a crash, no link names these ids any more.
             await tell(others, text)
             others = []

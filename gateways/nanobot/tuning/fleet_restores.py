@@ -1,4 +1,4 @@
-"""Erases the guests again whom an older HOME has brought back. The node names their hashes."""
+"""Repeats the erasures, blocks and opt-outs that an older HOME lacks. The node names them."""
 
 import hmac
 import json
@@ -10,9 +10,29 @@ from fleet_bot import BOT
 from fleet_controls import controls, erase, is_channel, look, sender_of
 from fleet_inbox import inbox
 from fleet_patch import find
-from fleet_service import CLOUD
-from fleet_sessions import Sessions, all_ids, guest_id, true_guest
+from fleet_service import CLOUD, SMS
+from fleet_sessions import STOPPED, Sessions, all_ids, guest_id, true_guest
 from fleet_store import sync_folder
+
+
+def stop_again(keys: list[str]) -> None:
+    """Also works while the channel is off, because the owner may switch it on again."""
+    if sms := inbox().manager.get_channel(SMS):
+        stopped: list[str] = sms.stopped()
+    else:
+        stopped = json.loads(STOPPED.read_text()) if STOPPED.exists() else []
+    stopped += set(keys).difference(stopped)
+    inbox().store.write(STOPPED, stopped)
+
+
+def protect_again(path: Path) -> None:
+    """Does not wait, because the outbox would send meanwhile. A failure ends the gateway."""
+    due = json.loads(path.read_text())
+    controls().block_again({all_ids(it)[0] for it in due["blocks"]})
+    if due["opt_outs"]:
+        stop_again(due["opt_outs"])
+    # The store keeps the order, so no crash removes this file and loses a block.
+    inbox().store.remove(path)
 
 
 def hash_of(key: bytes, guest: str) -> str:

@@ -23,6 +23,7 @@ from fleet_listener import is_same, listen, web
 from fleet_marks import Mark
 from fleet_outbox import answer_name, is_text
 from fleet_patch import find
+from fleet_reports import OPT_OUTS, reports
 from fleet_service import (
     SMS,
     Contact,
@@ -167,6 +168,7 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         others = [it for it in self.stopped() if it != guest]
         self._stopped = [*others, guest][-STOPPED_MAX:] if is_stopped else others
         inbox().store.write(STOPPED, self._stopped)
+        reports().add(OPT_OUTS + guest)
 
     async def call(self, method: str, path: str, **named: Any) -> Json:
         response = await self.client.request(method, path, **named)
@@ -241,7 +243,7 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
                 if len(self.progress) > PROGRESS_MAX:
                     del self.progress[next(iter(self.progress))]
         except TwilioError as error:
-            # The bot lacks a STOP after a lost webhook, or in a restored HOME.
+            # The bot lacks a STOP after a lost webhook, or in the HOME of another cluster.
             if error.code == OPTED_OUT:
                 self.set_stopped(answer.chat_id, True)
             raise

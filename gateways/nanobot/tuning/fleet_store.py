@@ -18,6 +18,7 @@
 | `quotable.json` | marks of the last texts on the Cloud API, by which a quote finds its words |
 | `people.json` | the ids of each guest on the Cloud API |
 | `stopped.json` | fingerprints of the guests who have sent STOP by SMS |
+| `unreported.json` | each STOP, START and UNLINK of which the node has not heard yet |
 | `links/guests.json` | the linked ids of guests, and the fingerprints of open codes |
 | `tools.json` | the last list of the tools of the bot's servers |
 | `discord.json` | the last message of each known chat |

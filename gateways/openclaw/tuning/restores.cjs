@@ -1,12 +1,14 @@
-// Erases the guests again whom an older HOME has brought back. The node names their hashes.
+// Repeats the erasures and blocks that an older HOME lacks. The node names them.
 "use strict";
 const { createHmac } = require("node:crypto");
 const fs = require("node:fs");
 const { outbox } = require("./delivery.cjs");
 const { listPaired } = require("./erasure-rows.cjs");
-const { eraseGuest, rewriteFiles } = require("./erasure.cjs");
+const { eraseGuest, rewriteFiles, sessionsOf } = require("./erasure.cjs");
+const { comparable } = require("./guest-ids.cjs");
 const { toResponse } = require("./refusal.cjs");
 const { SessionStore } = require("./session-store.cjs");
+const { blocks } = require("./silence.cjs");
 
 /**
  * Matches `hash_guest` in crates/control/src/auth/secrets.rs.
@@ -14,6 +16,30 @@ const { SessionStore } = require("./session-store.cjs");
  */
 const hashOf = (key, guest) => createHmac("sha256", Buffer.from(key))
   .update(guest.toLowerCase().replaceAll(":+", ":")).digest("hex").slice(0, 16);
+
+/** @type {(file: string) => void} A file that a power cut brought back would be obeyed again. */
+function removeForGood(file) {
+  fs.rmSync(file);
+  const folder = fs.openSync(process.env.HOME, "r");
+  fs.fsyncSync(folder);
+  fs.closeSync(folder);
+}
+
+/** @type {(file: string) => void} Does not wait, because the outbox would send meanwhile. */
+function blockAgain(file) {
+  try {
+    // OpenClaw has no channel with opt-outs.
+    for (const guest of JSON.parse(fs.readFileSync(file, "utf8")).blocks) {
+      blocks().putOrThrow({ id: comparable(guest), atMs: Date.now(), guest });
+      for (const { key } of sessionsOf(guest)) outbox().drop(key);
+    }
+    removeForGood(file);
+  } catch (error) {
+    // OpenClaw would only log the error, and answer the blocked guests.
+    console.error(`the bot cannot block the guests of its older HOME: ${toResponse(error).message}`);
+    process.exit(1);
+  }
+}
 
 /** @type {(file: string) => Promise<void>} Must run before the channels and the first turn. */
 async function eraseAgain(file) {
@@ -29,11 +55,7 @@ async function eraseAgain(file) {
     for (const guest of due) await eraseGuest({ guest }, false);
     // Also without a guest, because a crash may have come after the last trace of one.
     await rewriteFiles();
-    fs.rmSync(file);
-    // A file that a power cut brought back would cost a guest the next conversation.
-    const folder = fs.openSync(process.env.HOME, "r");
-    fs.fsyncSync(folder);
-    fs.closeSync(folder);
+    removeForGood(file);
   } catch (error) {
     // OpenClaw would only log the error, and use the erased conversations.
     console.error(`the bot cannot erase the guests of its older HOME: ${toResponse(error).message}`);
@@ -41,4 +63,4 @@ async function eraseAgain(file) {
   }
 }
 
-module.exports = { eraseAgain };
+module.exports = { blockAgain, eraseAgain };

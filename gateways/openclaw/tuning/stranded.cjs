@@ -12,7 +12,8 @@ const { AGE_MAX_MS } = require("./outbox.cjs");
 const { Records } = require("./records.cjs");
 
 const AGENTS = `${process.env.HOME}/.openclaw/agents`;
-// The node writes this file into a HOME that is older than an erasure.
+// The node writes these files into a HOME that is older than a block or an erasure.
+const DUE_BLOCKS = `${process.env.HOME}/.fleet-protections-due.json`;
 const DUE_ERASURES = `${process.env.HOME}/.fleet-erasures-due.json`;
 const ENDED = { status: "done", abortedLastRun: false, restartRecoveryDeliveryContext: undefined };
 
@@ -57,6 +58,7 @@ function rescue(agentId, sessionKey, { pendingFinalDelivery: pending }) {
 
 /** @returns {Promise<void>} */
 async function rescueAll() {
+  if (BOT && fs.existsSync(DUE_BLOCKS)) require("./restores.cjs").blockAgain(DUE_BLOCKS);
   if (BOT && fs.existsSync(DUE_ERASURES)) await require("./restores.cjs").eraseAgain(DUE_ERASURES);
   for (const database of fs.globSync("*/agent/*.sqlite", { cwd: AGENTS })) {
     const [agentId] = database.split("/");

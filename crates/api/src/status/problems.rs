@@ -684,7 +684,16 @@ pub(crate) fn of_grants(state: &State, now: Timestamp) -> Vec<Problem> {
             format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
         about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action))
     });
-    problems.collect()
+    problems.chain(of_unconfirmed_grants(state, now)).collect()
+}
+
+fn of_unconfirmed_grants(state: &State, now: Timestamp) -> Option<Problem> {
+    let grants = state.grants().values();
+    let count: usize = grants.filter(|it| it.is_unconfirmed && !it.has_expired(now)).count();
+    let message = format!("grants are off since the restore of the cluster ({count})");
+    let action = "find them in `fleet-cluster access list`, and run `access confirm` or `access \
+                  revoke` for each";
+    (count > 0).then(|| problem("GRANTS_UNCONFIRMED", message, action))
 }
 
 /// Describes the nodes whose agents cannot call their model routes.

@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum, builder::NonEmptyStringValueParser};
 use fleet_client::{Client, Context, lookup::context_for_grant};
 use fleet_proto::v1::{
-    self, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest, GrantRole,
-    ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
+    self, ConfirmGrantRequest, CreateGrantRequest, EndCertificatesRequest, GetCallerRequest,
+    GrantRole, ListGrantsRequest, ListGrantsResponse, RevokeGrantRequest,
     grant_service_client::GrantServiceClient,
 };
 use fleet_runtime::clock;
@@ -54,6 +54,17 @@ enum Command {
     Revoke {
         /// Name of the grant
         name: String,
+    },
+    /// Let grants work again after a restore of the cluster
+    ///
+    /// A restore switches all grants off, because its backup cannot know of a later revocation.
+    Confirm {
+        /// Names of the grants
+        #[arg(required_unless_present = "all", value_name = "NAME")]
+        names: Vec<String>,
+        /// Confirm all grants; first revoke again those that you revoked after the backup
+        #[arg(long, conflicts_with = "names")]
+        all: bool,
     },
     /// Refuse all contexts with certificates from now on, for good
     ///
@@ -258,20 +269,42 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     Ok(())
 }
 
-async fn list(global: &Global, client: &Client) -> Result<()> {
+async fn all_grants(client: &Client) -> Result<ListGrantsResponse> {
     let mut all = ListGrantsResponse::default();
     loop {
         let request = ListGrantsRequest { page_size: 0, page_token: all.next_page_token };
         let page = call!(client, GrantServiceClient::list_grants, request).await?;
         all = ListGrantsResponse { grants: [all.grants, page.grants].concat(), ..page };
         if all.next_page_token.is_empty() {
-            break;
+            return Ok(all);
         }
     }
+}
+
+async fn confirm(client: &Client, mut names: Vec<String>, all: bool) -> Result<()> {
+    if all {
+        let grants = all_grants(client).await?.grants.into_iter().filter(|it| it.unconfirmed);
+        names.extend(grants.map(|it| last(&it.name).to_owned()));
+    }
+    if names.is_empty() {
+        eprintln!("no grant waits for a confirmation");
+    }
+    for name in names {
+        let request =
+            ConfirmGrantRequest { name: format!("grants/{name}"), request_id: request_id() };
+        call!(client, GrantServiceClient::confirm_grant, request).await?;
+        eprintln!("grant {name} is confirmed");
+    }
+    Ok(())
+}
+
+async fn list(global: &Global, client: &Client) -> Result<()> {
+    let all: ListGrantsResponse = all_grants(client).await?;
     let has_logins = all.grants.iter().any(|it| !people(it).is_empty());
     let rows = all.grants.iter().map(|it| {
         let created = age(it.create_time.as_ref());
-        let row = [last(&it.name).into(), rights(it.role(), it), fleets(it), expiry(it), created];
+        let end: String = expiry(it) + if it.unconfirmed { " (unconfirmed)" } else { "" };
+        let row = [last(&it.name).into(), rights(it.role(), it), fleets(it), end, created];
         row.into_iter().chain(has_logins.then(|| people(it))).collect()
     });
     let mut header = vec!["GRANT", "ROLE", "FLEETS", "EXPIRES", "AGE"];
@@ -319,6 +352,7 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
                 );
             }
         }
+        Command::Confirm { names, all } => confirm(&client, names, all).await?,
         Command::EndCertificates => {
             let request = EndCertificatesRequest { request_id: request_id() };
             let answer = call!(client, GrantServiceClient::end_certificates, request).await?;

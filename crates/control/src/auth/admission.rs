@@ -195,6 +195,7 @@ mod tests {
             "HoldCall",
             "DropCalls",
             "RecordErasure",
+            "RecordProtection",
             "ListErasures",
             "TryPorts",
             "Echo",

@@ -100,6 +100,13 @@ pub(super) fn check_with_invitations(
         let why = format!("the token of {name} was revoked, or is wrong: {WAY_BACK}");
         return Err(status(Code::Unauthenticated, "GRANT_REVOKED", why, &subject));
     };
+    if grant.is_unconfirmed {
+        let why = format!(
+            "the grant {name} is off since a restore of the cluster: an admin, or root on a voter \
+             with --own-keys, can run `fleet-cluster access confirm {name}`"
+        );
+        return Err(status(Code::Unauthenticated, "GRANT_UNCONFIRMED", why, &subject));
+    }
     if grant.invited_until().is_some_and(|until| until <= clock::cluster_now()) {
         let why = format!("the invitation of {name} has expired: ask the operator for a new one");
         return Err(status(Code::Unauthenticated, "INVITATION_EXPIRED", why, &subject));

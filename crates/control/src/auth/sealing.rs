@@ -73,6 +73,10 @@ impl Purpose {
         Self { label: format!("webhook\0{agent}"), owner: String::new() }
     }
 
+    fn guest() -> Self {
+        Self { label: "id of a guest".into(), owner: String::new() }
+    }
+
     fn key(&self, root: &[u8; 32], salt: &[u8]) -> LessSafeKey {
         let key: [u8; 32] = derive(root, &format!("{}\0{}", self.label, const_hex::encode(salt)));
         LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, &key).expect("32 bytes are a key"))
@@ -166,6 +170,20 @@ pub fn seal(
 pub fn open(keys: &Keyring, secret: &Secret) -> Option<String> {
     let Secret { fleet, name, version, salt, sealed, .. } = secret;
     String::from_utf8(Purpose::secret(fleet, name, *version).open(keys, salt, sealed)?).ok()
+}
+
+/// Encrypts the id of a protected guest under the fleet's key for guests.
+///
+/// That key never changes, so a restore can take such an id over from a later backup.
+pub fn seal_guest(erasure_key: &[u8; 32], guest: &str) -> Vec<u8> {
+    let salt: [u8; TEXT_SALT_BYTES] = rand::random();
+    [&salt[..], &Purpose::guest().encrypt(erasure_key, &salt, guest.into())].concat()
+}
+
+/// Returns the id that [`seal_guest`] has encrypted; none for other bytes.
+pub fn open_guest(erasure_key: &[u8; 32], sealed: &[u8]) -> Option<String> {
+    let (salt, bytes) = sealed.split_at_checked(TEXT_SALT_BYTES)?;
+    String::from_utf8(Purpose::guest().decrypt(erasure_key, salt, bytes)?).ok()
 }
 
 /// Returns a number that identifies a request to set a value.

@@ -47,7 +47,9 @@ pub use apply::{
     is_without_version,
 };
 pub use cluster::{
-    access::{AcceptInvitation, CreateGrant, EndCertificates, RecordAccess, RevokeGrant},
+    access::{
+        AcceptInvitation, ConfirmGrant, CreateGrant, EndCertificates, RecordAccess, RevokeGrant,
+    },
     admit_node::AdmitNode,
     create_token::CreateToken,
     fence_node::FenceNode,
@@ -89,6 +91,7 @@ pub use hosting::{
     lives::check_no_remains,
     purge_fleet::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, check_not_purging},
     record_erasure::RecordErasure,
+    record_protection::RecordProtection,
     record_usage::RecordUsage,
     shares::check_port_share,
     site::{SetLoginSession, SetSite},
@@ -217,6 +220,8 @@ pub enum Operation {
     CreateGrant(CreateGrant),
     /// Revokes a grant.
     RevokeGrant(RevokeGrant),
+    /// See [`ConfirmGrant`].
+    ConfirmGrant(ConfirmGrant),
     /// Refuses the certificates of operators from now on.
     EndCertificates(EndCertificates),
     /// Switches the separation of fleets on or off.
@@ -253,6 +258,8 @@ pub enum Operation {
     WithdrawCalls(WithdrawCalls),
     /// See [`RecordErasure`].
     RecordErasure(RecordErasure),
+    /// See [`RecordProtection`].
+    RecordProtection(RecordProtection),
     /// See [`ClaimFleets`].
     ClaimFleets(ClaimFleets),
     /// See [`SetBans`].
@@ -369,6 +376,7 @@ impl Operation {
             Self::ConfirmPurged(op) => op,
             Self::CreateGrant(op) => op,
             Self::RevokeGrant(op) => op,
+            Self::ConfirmGrant(op) => op,
             Self::EndCertificates(op) => op,
             Self::SeparateFleets(op) => op,
             Self::SetCompatibility(op) => op,
@@ -387,6 +395,7 @@ impl Operation {
             Self::AdvanceCall(op) => op,
             Self::WithdrawCalls(op) => op,
             Self::RecordErasure(op) => op,
+            Self::RecordProtection(op) => op,
             Self::ClaimFleets(op) => op,
             Self::SetBans(op) => op,
             Self::NoteTroubles(op) => op,

@@ -51,7 +51,10 @@ pub use hosting::{
     route_options::{RouteOptions, allows_model, split_fallback},
     site::{GrantLogin, LoginSession, LoginSubject, SitePart, SiteValue},
     tally::{Tally, UsageLine},
-    tenancy::{Claim, ClaimedPart, ErasedGuest, PurgeStage, Suspension, Tenancy},
+    tenancy::{
+        Claim, ClaimedPart, ErasedGuest, Protection, ProtectionKind, PurgeStage, Suspension,
+        Tenancy,
+    },
     usage::{TokenCounts, Usage},
 };
 pub(crate) use rollouts::parts::{may_fail, secret_of};

@@ -5,8 +5,9 @@
 //! `placing.rs` decides how an agent gets and loses its placement; read it next. `quorum.rs`
 //! decides whether enough nodes vote, `quarantine.rs` which ports agents cannot have, `events.rs`
 //! what is remembered, and `home_source.rs` with which HOME an agent continues. `secrets.rs` keeps
-//! encrypted secrets. `recovery.rs` continues a cluster that lost its majority. `tasks/` keeps
-//! tasks and schedules, and `webhooks.rs` the requests that wait for their agents.
+//! encrypted secrets. `recovery.rs` continues a cluster that lost its majority, and `restored.rs`
+//! keeps a restore from undoing a protection. `tasks/` keeps tasks and schedules, and `webhooks.rs`
+//! the requests that wait for their agents.
 //!
 //! Commands call the methods that change the state. Everybody else reads.
 //!
@@ -31,6 +32,7 @@ mod purges;
 pub(crate) mod quarantine;
 pub(crate) mod quorum;
 pub mod recovery;
+mod restored;
 pub(crate) mod sealed;
 pub(crate) mod secrets;
 mod site;

@@ -12,7 +12,7 @@ use crate::mistakes::Mistake;
 use crate::{
     model::{
         Agent, AttemptEnd, ErasedGuest, Event, Fleet, Grant, Lifecycle, Models, Node, NodeStatus,
-        Provider, PurgeStage, Suspension, Task, Tenancy, Usage,
+        Protection, Provider, PurgeStage, Suspension, Task, Tenancy, Usage,
     },
     state::{
         State,
@@ -91,6 +91,16 @@ impl State {
     pub fn last_erasure(&self, id: &AgentId) -> u64 {
         let erased: &[ErasedGuest] = self.erased_guests(&id.fleet);
         erased.iter().rfind(|it| it.bot == id.agent).map_or(0, |it| it.erasure)
+    }
+
+    /// Returns the blocks, opt-outs and ended links of a fleet's bots, the oldest first.
+    pub fn protections(&self, fleet: &FleetName) -> &[Protection] {
+        self.tenancy(fleet).map_or(&[], |it| &it.protections)
+    }
+
+    /// Returns the number of the latest protection under an agent's name; 0 for none.
+    pub fn last_protection(&self, id: &AgentId) -> u64 {
+        self.protections(&id.fleet).iter().rfind(|it| it.bot == id.agent).map_or(0, |it| it.number)
     }
 
     /// Returns the suspension of a fleet; none unless the fleet is suspended.

@@ -34,11 +34,12 @@ fn secret(fleet: &FleetName, name: &str) -> Operation {
     })
 }
 
-fn grant(fleet: &FleetName, name: &str, id: u64) -> CreateGrant {
+pub(super) fn grant(fleet: &FleetName, name: &str, id: u64) -> CreateGrant {
     let grant = Grant {
         name: name.parse().unwrap(),
         id: format!("{id:012x}").parse().unwrap(),
         space: None,
+        is_unconfirmed: false,
         secret_sha256: [7; 32],
         role: GrantRole::Owner,
         login: None,

@@ -25,6 +25,7 @@ mod naive_planner;
 mod old_settings;
 pub(crate) mod placement;
 pub(crate) mod properties;
+mod protections;
 pub(crate) mod rebalance;
 mod recovery;
 pub(crate) mod refusals;

@@ -75,6 +75,7 @@ pub(super) enum Step {
     RevokeLease { node: usize },
     Claim { agent: usize },
     Erasure { agent: usize },
+    Protection { agent: usize, is_lifted: bool },
     Purge { agent: usize },
     Purged { purge: usize },
     PlaceWithHome { agent: usize, source: usize },
@@ -87,6 +88,7 @@ pub(super) enum Step {
     Steer { fleet: usize, step: u8 },
     Grant { name: u8, ttl_ms: u64 },
     RevokeGrant { name: u8 },
+    ConfirmGrant { name: u8 },
     EndCertificates,
     SeparateFleets { is_on: bool },
     Compatibility(Option<bool>),
@@ -164,6 +166,8 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => any::<usize>().prop_map(|node| Step::RevokeLease { node }),
         1 => any::<usize>().prop_map(|agent| Step::Claim { agent }),
         1 => any::<usize>().prop_map(|agent| Step::Erasure { agent }),
+        1 => any::<(usize, bool)>()
+            .prop_map(|(agent, is_lifted)| Step::Protection { agent, is_lifted }),
         1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
         2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
         1 => (any::<usize>(), any::<usize>())
@@ -182,6 +186,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         3 => (any::<usize>(), 0_u8..3).prop_map(|(fleet, step)| Step::Steer { fleet, step }),
         2 => (0_u8..3, 0_u64..2).prop_map(|(name, ttl_ms)| Step::Grant { name, ttl_ms }),
         1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
+        1 => (0_u8..3).prop_map(|name| Step::ConfirmGrant { name }),
         1 => Just(Step::EndCertificates),
         1 => any::<bool>().prop_map(|is_on| Step::SeparateFleets { is_on }),
         1 => any::<Option<bool>>().prop_map(Step::Compatibility),
@@ -439,6 +444,10 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
             erasure: 1 + number as u64,
             guests: vec![n as u64 % 3],
         }),
+        Step::Protection { agent: n, is_lifted } => {
+            let kind = model::ProtectionKind::Block;
+            super::protections::record(&agent(n)?, kind, n as u64 % 3, is_lifted)
+        }
         Step::Claim { agent: n } => {
             let claim = commands::WantedClaim {
                 fleet: agent(n)?.fleet,
@@ -743,11 +752,16 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 expires: None,
                 created: Timestamp(0),
                 space: None,
+                is_unconfirmed: false,
             };
             Operation::CreateGrant(CreateGrant { grant, ttl_ms, renews: false })
         }
         Step::RevokeGrant { name } => {
             Operation::RevokeGrant(RevokeGrant { name: format!("g{name}").parse().unwrap() })
+        }
+        Step::ConfirmGrant { name } => {
+            let name = format!("g{name}").parse().unwrap();
+            Operation::ConfirmGrant(commands::ConfirmGrant { name })
         }
         Step::Site(change) => change_of_site(state, change),
         Step::Notifier { name, change } => change_of_notifier(name, change),

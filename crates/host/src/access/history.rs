@@ -16,7 +16,10 @@ use fleet_process::{AgentProcess, BesideAgent, LaunchSpec, LeaseCheck, Output};
 use fleet_proto::{
     convert::api::home,
     error::invalid_field,
-    host::{Assignment, RecordErasureRequest},
+    host::{
+        Assignment, GuestProtection, RecordErasureRequest, RecordProtectionRequest,
+        guest_protection::Kind,
+    },
 };
 use fleet_types::{AgentId, limits::ERASED_IDS_MAX};
 use tokio::{task::spawn_blocking, time::timeout};
@@ -246,23 +249,23 @@ impl Call {
         spawn_blocking(move || test(&erasures)).await.map_err(|error| self.away(error))
     }
 
-    /// Refuses an older HOME until its gateway has erased the guests whom the HOME brings back.
+    /// Refuses an older HOME until its gateway has repeated the later erasures and blocks.
     async fn check_erasures(&self) -> Result<(), Status> {
         if self.is_about_knowledge || !self.test_erasures(Erasures::are_open).await? {
             return Ok(());
         }
-        let why: &str = "has a HOME that may hold erased guests";
+        let why: &str = "has a HOME that may lack erasures or blocks";
         if self.host.bot_of(&self.id).is_none() {
             return Err(self.unsupported(&format!("{why}: give the agent the key `bot`")));
         }
         if !self.assignment.run {
-            let why = format!("{why}: start it with `agent start`, so that it erases them");
+            let why = format!("{why}: start it with `agent start`, so that it repeats them");
             return Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", &self.id, &why));
         }
         // This starts a resting bot.
         drop(self.host.reach(&self.id).await?);
         Err(self.away(format!(
-            "it {why}, and erases them in its start; if that lasts, install its runtime again, and \
+            "it {why}, and repeats them in its start; if that lasts, install its runtime again, and \
              restart it"
         )))
     }
@@ -290,28 +293,49 @@ impl Call {
         if matches!(request, Request::Erase { .. })
             && self.test_erasures(Erasures::need_start).await?
         {
-            let why = "has a HOME that lacks an earlier erasure: restart the agent first";
+            let why = "has a HOME that lacks an earlier erasure or block: restart the agent first";
             return Err(refused(Code::FailedPrecondition, "AGENT_REFUSED", &self.id, why));
         }
         let output = timeout(CHANGE_TIMEOUT, self.run(spec, agent, request)).await;
         let mut reply = self.parse(output.map_err(|_| self.timed_out(CHANGE_TIMEOUT))??).await?;
         match request {
             Request::Erase { guest, .. } => self.secure_erasure(guest, &mut reply).await?,
+            // During a rolling upgrade, an order succeeds as in release 0.7.0, without a record.
+            Request::Block { guest } => _ = self.protect(Kind::Block, guest, false).await?,
+            Request::Unblock { guest } => _ = self.protect(Kind::Block, guest, true).await?,
+            Request::Unlink { .. } => _ = self.protect(Kind::Unlink, "", false).await?,
             _ => self.await_copy().await?,
         }
         Ok(reply)
     }
 
+    fn unrecorded(&self, why: &str) -> Status {
+        let why = format!("has made the change, but cannot record that ({why}): repeat the call");
+        refused(Code::Unavailable, "CHANGE_NOT_COPIED", &self.id, &why)
+    }
+
+    /// Brings a protection, or its end, into the HOME's note, the copy and the log, in this order.
+    /// Returns false while a voter is too old to record protections.
+    async fn protect(&self, kind: Kind, guest: &str, is_lifted: bool) -> Result<bool, Status> {
+        let Self { host, id, assignment, .. } = self;
+        let number: u64 = erasures::new_number();
+        if !is_lifted {
+            let noted = erasures::note_protection(Erasures::of(id, assignment), number).await;
+            noted.map_err(|error| self.unrecorded(&error.to_string()))?;
+        }
+        // The log matters most if the copy lacks the protection.
+        let copied: Result<(), Status> = self.await_copy().await;
+        let protection = Some(GuestProtection { kind: kind.into(), number, guest: guest.into() });
+        let request = RecordProtectionRequest { agent: id.to_string(), protection, is_lifted };
+        let recorded = erasures::record_protection(host.shared(), &request).await;
+        copied.and(recorded.map_err(|it| self.unrecorded(it.message())))
+    }
+
     /// Brings a finished erasure into the HOME's note, the copy and the log, in this order.
     async fn secure_erasure(&self, guest: &str, reply: &mut Reply) -> Result<(), Status> {
         let Self { host, id, assignment, .. } = self;
-        let unrecorded = |why: String| {
-            let why =
-                format!("has erased the guest, but cannot record that ({why}): repeat the call");
-            refused(Code::Unavailable, "CHANGE_NOT_COPIED", id, &why)
-        };
         let erasure = erasures::note(Erasures::of(id, assignment)).await;
-        let erasure: u64 = erasure.map_err(|error| unrecorded(error.to_string()))?;
+        let erasure: u64 = erasure.map_err(|error| self.unrecorded(&error.to_string()))?;
         let _erasing = host.homes().demands.begin_erasure(&(id.clone(), assignment.generation));
         let mut copied: Result<(), Status> = self.await_copy().await;
         if copied.is_ok() {
@@ -322,7 +346,9 @@ impl Call {
         let guests = [guest.to_owned()].into_iter().chain(std::mem::take(&mut reply.guests));
         let guests: Vec<String> = guests.take(ERASED_IDS_MAX).collect();
         let request = RecordErasureRequest { agent: id.to_string(), erasure, guests };
-        erasures::record(host.shared(), &request).await.map_err(unrecorded)?;
+        erasures::record(host.shared(), &request)
+            .await
+            .map_err(|it| self.unrecorded(it.message()))?;
         copied
     }
 
@@ -361,6 +387,27 @@ impl Call {
 }
 
 impl Host {
+    /// Records an opt-out or the end of a link, which a bot of this node has in its HOME already.
+    ///
+    /// # Errors
+    /// If there is no such bot, or if the log may lack the change.
+    pub async fn record_protection(
+        &self,
+        id: &AgentId,
+        kind: Kind,
+        guest: &str,
+        is_lifted: bool,
+    ) -> Result<(), Status> {
+        let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
+        let call =
+            Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge: false };
+        if self.bot_of(id).is_none() {
+            return Err(call.unsupported("has no guests: give the agent the key `bot`"));
+        }
+        let is_recorded: bool = Box::pin(call.protect(kind, guest, is_lifted)).await?;
+        is_recorded.then_some(()).ok_or_else(|| call.unrecorded("a voter needs an upgrade"))
+    }
+
     /// Reads or changes the stored conversations of an agent on this node. Only a change wakes it.
     ///
     /// # Errors

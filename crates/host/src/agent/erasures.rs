@@ -1,15 +1,18 @@
-//! Keeps an older HOME from bringing erased guests back.
+//! Keeps an older HOME from bringing erased guests back, and from undoing a protection.
 //!
 //! A note in HOME names the HOME's agent, and the numbers of the erasures that the HOME has. Before
 //! each start, the host compares the note with the assignment. If they differ, the host fetches the
 //! missing erasures from the leader, and writes the hashes of their guests into a second file. The
 //! gateway's tuning erases these guests before it takes a message, and then deletes that file.
 //!
+//! The note has a second list for protections. Missing blocks and opt-outs go into a third file,
+//! and the missing end of a link gives the HOME the mark of a restore.
+//!
 //! # Guarantees
 //! - The note has a number before the log does, so no guest loses a conversation that began after
 //!   the erasure.
-//! - A start needs no leader unless the HOME lacks an erasure, or comes from another agent.
-//! - The agent can change both files, and then learns only about the erasures of its own fleet.
+//! - A start needs no leader unless the HOME lacks an entry, or comes from another agent.
+//! - The agent can change these files, and then learns only about the guests of its own fleet.
 
 use std::{collections::BTreeSet, fs::File, io, path::PathBuf, sync::Mutex};
 
@@ -17,7 +20,8 @@ use fleet_definition::launch_plan::Refusal;
 use fleet_proto::{
     convert::api::home,
     host::{
-        Assignment, ListErasuresRequest, ListErasuresResponse, RecordErasureRequest,
+        Assignment, GuestProtection, ListErasuresRequest, ListErasuresResponse,
+        RecordErasureRequest, RecordProtectionRequest, guest_protection::Kind,
         inbox_service_client::InboxServiceClient,
     },
 };
@@ -25,17 +29,21 @@ use fleet_supervision::Fault;
 use fleet_types::{AgentId, NodeId, limits::ERASED_GUESTS_MAX};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{runtime::Handle, task::spawn_blocking};
-use tonic::{Response, Status, transport::Channel};
+use tonic::{Code, Response, Status, transport::Channel};
 
 use crate::{
     agent::context::NodeState,
-    homes::restored::NOTE,
+    homes::restored::{MARK, NOTE},
     node::{home_files, leader::ask_leader},
 };
 
 /// Name of the second file in HOME.
 const DUE: &str = ".fleet-erasures-due.json";
-const FILE_BYTES_MAX: usize = 1 << 20;
+/// Name of the third file.
+///
+/// A tuning of release 0.7.0 would delete unread blocks with the second.
+const PROTECTIONS_DUE: &str = ".fleet-protections-due.json";
+const FILE_BYTES_MAX: usize = 4 << 20;
 /// Most entries of a file. The margin is for erasures that the log has not got.
 const ENTRIES_MAX: usize = 2 * ERASED_GUESTS_MAX;
 
@@ -48,6 +56,25 @@ struct Note {
     agent: String,
     /// Numbers of the erasures that are done or due, the oldest first.
     erasures: Vec<u64>,
+    /// The same for protections. Guests can cause any number, which must push no erasure out.
+    #[serde(default)]
+    protections: Vec<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct DueProtections {
+    /// Ids of guests.
+    blocks: BTreeSet<String>,
+    /// The gateway's own keys of guests.
+    opt_outs: BTreeSet<String>,
+}
+
+/// Makes `numbers` the latest entries of a list in the note. 0 stands for no entry.
+fn append(list: &mut Vec<u64>, numbers: impl IntoIterator<Item = u64>) {
+    let numbers: BTreeSet<u64> = numbers.into_iter().filter(|it| *it != 0).collect();
+    list.retain(|it| !numbers.contains(it));
+    list.extend(numbers);
+    list.drain(..list.len().saturating_sub(ENTRIES_MAX));
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -58,18 +85,22 @@ struct Due {
     guests: BTreeSet<String>,
 }
 
-/// The two files of one agent. All methods block.
+/// The files of one agent. All methods block.
 pub(crate) struct Erasures {
     id: AgentId,
     home: PathBuf,
     uid: u32,
     last: u64,
+    last_protection: u64,
+    /// Only the gateway of a bot takes protections over.
+    is_bot: bool,
 }
 
 impl Erasures {
     pub(crate) fn of(id: &AgentId, assignment: &Assignment) -> Self {
-        let Assignment { uid, last_erasure: last, .. } = *assignment;
-        Self { id: id.clone(), home: home(id).into(), uid, last }
+        let Assignment { uid, last_erasure: last, last_protection, .. } = *assignment;
+        let is_bot: bool = assignment.spec.as_ref().is_some_and(|it| it.bot.is_some());
+        Self { id: id.clone(), home: home(id).into(), uid, last, last_protection, is_bot }
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
@@ -89,30 +120,52 @@ impl Erasures {
     }
 
     fn covers(&self, note: &Note) -> bool {
-        self.earlier_agent(note).is_none() && (self.last == 0 || note.erasures.contains(&self.last))
+        let has = |list: &[u64], last: u64| last == 0 || list.contains(&last);
+        self.earlier_agent(note).is_none()
+            && has(&note.erasures, self.last)
+            && (!self.is_bot || has(&note.protections, self.last_protection))
     }
 
-    /// Returns whether the next start has to look for missing erasures.
+    /// Returns whether the next start has to look for missing entries.
     pub(crate) fn need_start(&self) -> bool {
         !self.covers(&self.read(NOTE).unwrap_or_default())
     }
 
-    /// Returns whether the HOME may still have the conversations of an erased guest.
+    /// Returns whether the HOME may still have an erased guest, or lack a protection.
     pub(crate) fn are_open(&self) -> bool {
+        let has = |name: &str| self.home.join(name).symlink_metadata().is_ok();
         // A start writes the note last.
-        self.need_start() || self.home.join(DUE).symlink_metadata().is_ok()
+        self.need_start() || has(DUE) || (self.is_bot && has(PROTECTIONS_DUE))
     }
 
-    fn extend_note(&self, mut note: Note, numbers: BTreeSet<u64>) -> io::Result<()> {
-        note.agent = self.id.to_string();
-        note.erasures.retain(|it| !numbers.contains(it));
-        note.erasures.extend(numbers);
-        note.erasures.drain(..note.erasures.len().saturating_sub(ENTRIES_MAX));
-        self.write(NOTE, &note)
+    fn write_note(&self, note: Note) -> io::Result<()> {
+        self.write(NOTE, &Note { agent: self.id.to_string(), ..note })
     }
 
-    /// Makes the erasures in `listed` due that the note lacks.
-    fn catch_up(&self, note: Note, listed: ListErasuresResponse) -> io::Result<()> {
+    /// Makes the protections in `listed` due whose numbers are not `noted`.
+    fn protect_again(&self, noted: &[u64], listed: &[GuestProtection]) -> io::Result<()> {
+        let known: BTreeSet<&u64> = noted.iter().collect();
+        let mut due: Option<DueProtections> = None;
+        let open = || self.read(PROTECTIONS_DUE).unwrap_or_default();
+        for missing in listed.iter().filter(|it| !known.contains(&it.number)) {
+            let guests: &mut BTreeSet<String> = match missing.kind() {
+                Kind::Block => &mut due.get_or_insert_with(open).blocks,
+                Kind::OptOut => &mut due.get_or_insert_with(open).opt_outs,
+                Kind::Unlink => {
+                    self.write(MARK, &())?;
+                    continue;
+                }
+                Kind::Unspecified => {
+                    return Err(io::Error::other("a protection has no known kind"));
+                }
+            };
+            guests.insert(missing.guest.clone());
+        }
+        due.map_or(Ok(()), |due| self.write(PROTECTIONS_DUE, &due))
+    }
+
+    /// Makes the entries in `listed` due that the note lacks.
+    fn catch_up(&self, mut note: Note, listed: ListErasuresResponse) -> io::Result<()> {
         let known: BTreeSet<&u64> = note.erasures.iter().collect();
         let missing = listed.erased.iter().filter(|it| !known.contains(&it.erasure));
         let mut guests: BTreeSet<String> = missing.map(|it| format!("{:016x}", it.guest)).collect();
@@ -122,8 +175,13 @@ impl Erasures {
             self.write(DUE, &Due { key: listed.key, guests })?;
         }
         // The list may have dropped the assignment's number meanwhile.
-        let numbers = listed.erased.iter().map(|it| it.erasure).chain([self.last]);
-        self.extend_note(note, numbers.filter(|it| *it != 0).collect())
+        append(&mut note.erasures, listed.erased.iter().map(|it| it.erasure).chain([self.last]));
+        if self.is_bot {
+            self.protect_again(&note.protections, &listed.protections)?;
+            let numbers = listed.protections.iter().map(|it| it.number);
+            append(&mut note.protections, numbers.chain([self.last_protection]));
+        }
+        self.write_note(note)
     }
 }
 
@@ -131,16 +189,14 @@ impl Erasures {
 async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
     node: &NodeState,
     call: impl Fn(InboxServiceClient<Channel>) -> F,
-) -> Result<T, String> {
+) -> Result<T, Status> {
     let voters = node.members.borrow().clone();
     let link = |voter: NodeId, address: &str| node.homes.link(voter, address);
-    match ask_leader(voters, node.context.node, link, call).await {
-        Ok(answer) => answer.ok_or_else(|| "no leader answers".into()),
-        Err(it) => Err(it.message().into()),
-    }
+    let answer: Option<T> = ask_leader(voters, node.context.node, link, call).await?;
+    answer.ok_or_else(|| Status::unavailable("no leader answers"))
 }
 
-/// Brings both files up to date before a start, once the agent owns its HOME. This blocks.
+/// Brings the files up to date before a start, once the agent owns its HOME. This blocks.
 pub(super) fn prepare(
     node: &NodeState,
     id: &AgentId,
@@ -149,39 +205,77 @@ pub(super) fn prepare(
     if node.context.definition(assignment)?.history.is_none() {
         return Ok(());
     }
-    let failed = |why: String| {
-        Refusal::new(Fault::Node, format!("cannot check its HOME for erased guests: {why}"))
+    let failed = |why: &str| {
+        Refusal::new(
+            Fault::Node,
+            format!("cannot check its HOME for erased or blocked guests: {why}"),
+        )
     };
     let erasures: Erasures = Erasures::of(id, assignment);
     let note: Note = erasures.read(NOTE).unwrap_or_default();
-    let is_bot: bool = assignment.spec.as_ref().is_some_and(|it| it.bot.is_some());
     let mut listed: ListErasuresResponse = ListErasuresResponse::default();
     if !erasures.covers(&note) {
         let earlier_agent = erasures.earlier_agent(&note).map(|it| it.agent.to_string());
         let earlier_agent: String = earlier_agent.unwrap_or_default();
         let request = &ListErasuresRequest { agent: id.to_string(), earlier_agent };
         let asking = ask(node, |mut it| async move { it.list_erasures(request.clone()).await });
-        listed = Handle::current().block_on(asking).map_err(failed)?;
-    } else if !is_bot || note.agent == id.to_string() {
+        listed = Handle::current().block_on(asking).map_err(|it| failed(it.message()))?;
+    } else if !erasures.is_bot || note.agent == id.to_string() {
         return Ok(());
     }
-    erasures.catch_up(note, listed).map_err(|error| failed(error.to_string()))
+    erasures.catch_up(note, listed).map_err(|error| failed(&error.to_string()))
+}
+
+/// Returns the number for a new erasure or protection.
+pub(crate) fn new_number() -> u64 {
+    rand::random::<u64>().max(1)
 }
 
 /// Gives a finished erasure its number, and writes that into the HOME.
 pub(crate) async fn note(erasures: Erasures) -> io::Result<u64> {
-    let number: u64 = rand::random::<u64>().max(1);
+    let number: u64 = new_number();
     let noting = move || {
         let _alone = NOTING.lock().expect("no holder panics");
-        erasures.extend_note(erasures.read(NOTE).unwrap_or_default(), [number].into())
+        let mut note: Note = erasures.read(NOTE).unwrap_or_default();
+        append(&mut note.erasures, [number]);
+        erasures.write_note(note)
     };
     spawn_blocking(noting).await?.map(|()| number)
 }
 
+/// Writes the number of a protection into the HOME that has this protection.
+pub(crate) async fn note_protection(erasures: Erasures, number: u64) -> io::Result<()> {
+    let noting = move || {
+        let _alone = NOTING.lock().expect("no holder panics");
+        let mut note: Note = erasures.read(NOTE).unwrap_or_default();
+        // The number would hide the missing entries. Without it, the next start repeats this one.
+        if !erasures.covers(&note) {
+            return Ok(());
+        }
+        append(&mut note.protections, [number]);
+        erasures.write_note(note)
+    };
+    spawn_blocking(noting).await?
+}
+
 /// Stores an erasure in the log.
-pub(crate) async fn record(node: &NodeState, request: &RecordErasureRequest) -> Result<(), String> {
+pub(crate) async fn record(node: &NodeState, request: &RecordErasureRequest) -> Result<(), Status> {
     let asking = ask(node, |mut it| async move { it.record_erasure(request.clone()).await });
     asking.await.map(drop)
+}
+
+/// Stores or lifts a protection in the log. Returns false while a voter is too old for that.
+pub(crate) async fn record_protection(
+    node: &NodeState,
+    request: &RecordProtectionRequest,
+) -> Result<bool, Status> {
+    // A voter of release 0.7.0 lacks the method, or keeps it for operators like any unknown one.
+    const TOO_OLD: [Code; 3] =
+        [Code::FailedPrecondition, Code::Unimplemented, Code::PermissionDenied];
+    match ask(node, |mut it| async move { it.record_protection(request.clone()).await }).await {
+        Err(status) if TOO_OLD.contains(&status.code()) => Ok(false),
+        answer => answer.map(|_| true),
+    }
 }
 
 #[cfg(test)]
@@ -208,11 +302,16 @@ mod tests {
             home: home.path().into(),
             uid,
             last,
+            last_protection: 0,
+            is_bot: true,
         };
         let start = |files: &Erasures, numbers: &[u64]| {
             let entry = |&it: &u64| ErasedGuest { bot: String::new(), erasure: it, guest: it };
-            let listed =
-                ListErasuresResponse { key: vec![9], erased: numbers.iter().map(entry).collect() };
+            let listed = ListErasuresResponse {
+                key: vec![9],
+                erased: numbers.iter().map(entry).collect(),
+                protections: Vec::new(),
+            };
             files.catch_up(files.read(NOTE).unwrap_or_default(), listed).unwrap();
             fs::read_to_string(home.path().join(DUE)).unwrap_or_default()
         };
@@ -235,5 +334,51 @@ mod tests {
         fs::write(home.path().join(DUE), STORED_DUE).unwrap();
         let due: String = start(&of("cafe/bar", 4), &[4]);
         assert!(due.contains("0000000000000004") && due.contains("e1f751e1520909e7"), "{due}");
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn only_the_protections_that_a_home_lacks_become_due() {
+        let home = tempfile::tempdir().unwrap();
+        let uid: u32 = home.path().metadata().unwrap().uid();
+        let stored = |name: &str| {
+            let fixture = "/../../cluster-tests/fixtures/protections-1/";
+            fs::read_to_string([env!("CARGO_MANIFEST_DIR"), fixture, name].concat()).unwrap()
+        };
+        let of = |last_protection: u64| Erasures {
+            id: "cafe/host".parse().unwrap(),
+            home: home.path().into(),
+            uid,
+            last: 0,
+            last_protection,
+            is_bot: true,
+        };
+        let log = [
+            (Kind::Block, "telegram:1"),
+            (Kind::Block, "telegram:2"),
+            (Kind::OptOut, "0123456789abcdef0123"),
+            (Kind::Unlink, ""),
+        ];
+        let start = |last: u64| {
+            let entry = |(number, (kind, guest)): (u64, (Kind, &str))| GuestProtection {
+                kind: kind.into(),
+                number,
+                guest: guest.into(),
+            };
+            let protections = (1..=last).zip(log).map(entry).collect();
+            let listed = ListErasuresResponse { protections, ..Default::default() };
+            of(last).catch_up(of(last).read(NOTE).unwrap(), listed).unwrap();
+            fs::read_to_string(home.path().join(PROTECTIONS_DUE)).unwrap()
+        };
+        fs::write(home.path().join(NOTE), stored(NOTE)).unwrap();
+        assert!(!of(1).are_open() && of(2).need_start());
+        assert!(!Erasures { is_bot: false, ..of(2) }.are_open());
+
+        assert_eq!(start(2), r#"{"blocks":["telegram:2"],"opt_outs":[]}"#);
+        // The gateway has not run in between.
+        assert_eq!(start(3), stored(PROTECTIONS_DUE).trim());
+        assert!(of(3).are_open() && !of(3).need_start() && !home.path().join(MARK).exists());
+        start(4);
+        assert!(home.path().join(MARK).exists());
     }
 }

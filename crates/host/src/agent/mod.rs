@@ -8,7 +8,7 @@
 //! - `queueing.rs` joins the start queue.
 //! - `start.rs` prepares and launches a process, which `start_key.rs` identifies.
 //! - `preflight.rs` lets a newer version of the runtime check the agent's state first.
-//! - `erasures.rs` names the guests whom an older HOME must lose again.
+//! - `erasures.rs` names the guests whom an older HOME must erase or block again.
 //! - `setup.rs` launches the agent's setup first, if that is due.
 //! - `process.rs` takes over a launched or adopted process and explains its exit.
 //! - `stopping.rs` lets open calls end, and sends the signals of a stop.

@@ -11,7 +11,8 @@ use crate::node::home_files;
 
 /// Name of the note on erasures, which the HOME of each bot has.
 pub(crate) const NOTE: &str = ".fleet-erasures.json";
-const MARK: &str = ".fleet-restored";
+/// Name of the mark.
+pub(crate) const MARK: &str = ".fleet-restored";
 
 /// The agents whose HOME still lacks its mark. A disk that has refused the mark may refuse any
 /// other record, too, so this list is in memory.

@@ -19,7 +19,7 @@
 //!   2. `repeats.rs` looks for the turn of an earlier attempt.
 //!   3. `turn.rs` and `delivery.rs` get the reply.
 //!   4. `completion.rs` or `responses.rs` writes the answer.
-//! - `home.rs` answers `/home/sync`.
+//! - `home.rs` answers `/home/sync`, and takes a bot's reports of STOP and UNLINK.
 //! - `public.rs` adds the routes that only the public listener has: `health.rs` for load
 //!   balancers, and `management/` for the calls of the API as JSON.
 //! - `refusal.rs` turns errors into answers.
@@ -78,7 +78,7 @@ const IGNORE_USER: &str = "ignore-user";
 
 /// Returns whether the entry on loopback leaves a path to [`HttpApi::answer_agent`].
 pub(crate) fn is_for_agents(path: &str) -> bool {
-    path == home::PATH || is_for_both(path)
+    path.starts_with(home::PREFIX) || is_for_both(path)
 }
 
 fn is_for_both(path: &str) -> bool {
@@ -207,8 +207,8 @@ impl HttpApi {
             Ok(holder) => holder,
             Err(refusal) => return self.answer(Err(refusal), head, body).await,
         };
-        if head.uri.path() == home::PATH {
-            return self.sync_home(&head, holder).await.unwrap_or_else(Refusal::into_response);
+        if head.uri.path().starts_with(home::PREFIX) {
+            return self.answer_home(&head, holder).await.unwrap_or_else(Refusal::into_response);
         }
         let sender = self.admit_agent(&holder.id);
         tokio::select! {

@@ -56,6 +56,7 @@ pub fn assignment(
         model_provider_url: String::new(),
         may_delegate: false,
         last_erasure: 0,
+        last_protection: 0,
         tcp_routes: Default::default(),
         is_separated: false,
         swap_beside_limit: None,

@@ -325,6 +325,9 @@ pub struct Assignment {
     /// alone sends no assignment, because the present HOME has that erasure.
     #[prost(fixed64, tag = "1570")]
     pub last_erasure: u64,
+    /// Like `last_erasure`, for blocks, opt-outs and ended links.
+    #[prost(fixed64, tag = "1577")]
+    pub last_protection: u64,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -7936,6 +7939,115 @@ impl ::prost::Name for RecordErasureResponse {
         "/fleet.internal.host.v1.RecordErasureResponse".into()
     }
 }
+/// A decision about a guest that no restore may undo.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GuestProtection {
+    /// The kind of this decision.
+    #[prost(enumeration = "guest_protection::Kind", tag = "1")]
+    pub kind: i32,
+    /// Random number, which the bot's HOME records, too; not 0.
+    #[prost(fixed64, tag = "2")]
+    pub number: u64,
+    /// The guest's id for a block, the gateway's key of the guest for an opt-out, and else empty.
+    #[prost(string, tag = "3")]
+    pub guest: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `GuestProtection`.
+pub mod guest_protection {
+    /// The kinds of decisions.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Not used.
+        Unspecified = 0,
+        /// The owner has blocked the guest.
+        Block = 1,
+        /// The guest has sent STOP.
+        OptOut = 2,
+        /// A link between some guests has ended.
+        Unlink = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Block => "KIND_BLOCK",
+                Self::OptOut => "KIND_OPT_OUT",
+                Self::Unlink => "KIND_UNLINK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_BLOCK" => Some(Self::Block),
+                "KIND_OPT_OUT" => Some(Self::OptOut),
+                "KIND_UNLINK" => Some(Self::Unlink),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for GuestProtection {
+    const NAME: &'static str = "GuestProtection";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.GuestProtection".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.GuestProtection".into()
+    }
+}
+/// Request for InboxService.RecordProtection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordProtectionRequest {
+    /// The bot, as FLEET/AGENT.
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// The protection.
+    #[prost(message, optional, tag = "2")]
+    pub protection: ::core::option::Option<GuestProtection>,
+    /// True after an unblock or a START.
+    #[prost(bool, tag = "3")]
+    pub is_lifted: bool,
+}
+impl ::prost::Name for RecordProtectionRequest {
+    const NAME: &'static str = "RecordProtectionRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.RecordProtectionRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.RecordProtectionRequest".into()
+    }
+}
+/// Response of InboxService.RecordProtection.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordProtectionResponse {}
+impl ::prost::Name for RecordProtectionResponse {
+    const NAME: &'static str = "RecordProtectionResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.RecordProtectionResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.RecordProtectionResponse".into()
+    }
+}
 /// Request for InboxService.ListErasures.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListErasuresRequest {
@@ -7965,6 +8077,9 @@ pub struct ListErasuresResponse {
     /// The erasures of both agents, the oldest first.
     #[prost(message, repeated, tag = "2")]
     pub erased: ::prost::alloc::vec::Vec<super::super::storage::v1::ErasedGuest>,
+    /// The protections of both agents, the oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub protections: ::prost::alloc::vec::Vec<GuestProtection>,
 }
 impl ::prost::Name for ListErasuresResponse {
     const NAME: &'static str = "ListErasuresResponse";
@@ -8248,7 +8363,38 @@ pub mod inbox_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Returns the erasures that a bot's HOME must have. Only the bot's node may ask.
+        /// Stores or lifts a block, an opt-out or the end of a link. Only the bot's node may ask.
+        pub async fn record_protection(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordProtectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordProtectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.InboxService/RecordProtection",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.InboxService",
+                        "RecordProtection",
+                    ),
+                );
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Returns the erasures and protections that a bot's HOME must have. Only the bot's node may ask.
         pub async fn list_erasures(
             &mut self,
             request: impl tonic::IntoRequest<super::ListErasuresRequest>,
@@ -8343,7 +8489,15 @@ pub mod inbox_service_server {
             tonic::Response<super::RecordErasureResponse>,
             tonic::Status,
         >;
-        /// Returns the erasures that a bot's HOME must have. Only the bot's node may ask.
+        /// Stores or lifts a block, an opt-out or the end of a link. Only the bot's node may ask.
+        async fn record_protection(
+            &self,
+            request: tonic::Request<super::RecordProtectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordProtectionResponse>,
+            tonic::Status,
+        >;
+        /// Returns the erasures and protections that a bot's HOME must have. Only the bot's node may ask.
         async fn list_erasures(
             &self,
             request: tonic::Request<super::ListErasuresRequest>,
@@ -8686,6 +8840,52 @@ pub mod inbox_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RecordErasureSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.InboxService/RecordProtection" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordProtectionSvc<T: InboxService>(pub Arc<T>);
+                    impl<
+                        T: InboxService,
+                    > tonic::server::UnaryService<super::RecordProtectionRequest>
+                    for RecordProtectionSvc<T> {
+                        type Response = super::RecordProtectionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordProtectionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as InboxService>::record_protection(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordProtectionSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -12316,6 +12516,8 @@ crate::codec::messages_of_calls!(
     RecordAccessResponse,
     RecordErasureRequest,
     RecordErasureResponse,
+    RecordProtectionRequest,
+    RecordProtectionResponse,
     RegisterRequest,
     RegisterResponse,
     RenewCertificateRequest,

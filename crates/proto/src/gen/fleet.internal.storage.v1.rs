@@ -3746,6 +3746,9 @@ pub struct GrantRecord {
     /// name alone. Since rules 14.
     #[prost(string, tag = "1420")]
     pub space: ::prost::alloc::string::String,
+    /// True from a restore of the cluster until an admin confirms the grant. Since rules 14.
+    #[prost(bool, tag = "1427")]
+    pub is_unconfirmed: bool,
 }
 impl ::prost::Name for GrantRecord {
     const NAME: &'static str = "GrantRecord";
@@ -4328,6 +4331,9 @@ pub struct TenancyRecord {
     /// Unique id of the deleted fleet whose remains the name has; empty for none. Since rules 14.
     #[prost(string, tag = "1420")]
     pub left_by: ::prost::alloc::string::String,
+    /// The blocks, opt-outs and ended links of the fleet's bots, the oldest first. Since rules 14.
+    #[prost(message, repeated, tag = "1427")]
+    pub protections: ::prost::alloc::vec::Vec<Protection>,
 }
 impl ::prost::Name for TenancyRecord {
     const NAME: &'static str = "TenancyRecord";
@@ -4337,6 +4343,35 @@ impl ::prost::Name for TenancyRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.TenancyRecord".into()
+    }
+}
+/// A decision about a guest that no restore may undo.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Protection {
+    /// Name of the bot within its fleet.
+    #[prost(string, tag = "1")]
+    pub bot: ::prost::alloc::string::String,
+    /// Kind: 1 block, 2 opt-out, 3 end of a link.
+    #[prost(uint32, tag = "2")]
+    pub kind: u32,
+    /// Random number, which the bot's HOME records, too.
+    #[prost(fixed64, tag = "3")]
+    pub number: u64,
+    /// Keyed hash of the guest's id.
+    #[prost(fixed64, tag = "4")]
+    pub guest: u64,
+    /// The encrypted id.
+    #[prost(bytes = "vec", tag = "5")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for Protection {
+    const NAME: &'static str = "Protection";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Protection".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Protection".into()
     }
 }
 /// One id of a guest whom a bot has erased.
@@ -5119,7 +5154,7 @@ pub struct Command {
     /// The change to apply.
     #[prost(
         oneof = "command::Operation",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1340, 1341, 1342, 1370, 1202, 1201, 1200, 1300, 1301, 1302, 1320, 1310, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 273, 370, 450, 451, 452, 830, 831, 832"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 50, 49, 80, 60, 61, 62, 200, 201, 202, 610, 720, 203, 204, 210, 211, 212, 440, 441, 213, 214, 1210, 1340, 1341, 1342, 1370, 1427, 1428, 1202, 1201, 1200, 1300, 1301, 1302, 1320, 1310, 782, 783, 230, 231, 232, 233, 234, 235, 236, 237, 238, 239, 270, 271, 272, 273, 370, 450, 451, 452, 830, 831, 832"
     )]
     pub operation: ::core::option::Option<command::Operation>,
 }
@@ -5320,6 +5355,12 @@ pub mod command {
         /// Since rules 13.
         #[prost(message, tag = "1370")]
         RecordErasure(super::RecordErasure),
+        /// Since rules 14.
+        #[prost(message, tag = "1427")]
+        RecordProtection(super::RecordProtection),
+        /// Name of a grant that works again after a restore. Since rules 14.
+        #[prost(string, tag = "1428")]
+        ConfirmGrant(::prost::alloc::string::String),
         /// Since rules 12.
         #[prost(message, tag = "1202")]
         ClaimFleets(super::ClaimFleets),
@@ -7338,6 +7379,29 @@ impl ::prost::Name for WantedClaim {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.WantedClaim".into()
+    }
+}
+/// Remembers a block, an opt-out or the end of a link, or forgets one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordProtection {
+    /// Name of the bot's fleet.
+    #[prost(string, tag = "1")]
+    pub fleet: ::prost::alloc::string::String,
+    /// The protection.
+    #[prost(message, optional, tag = "2")]
+    pub protection: ::core::option::Option<Protection>,
+    /// True if the protection has ended.
+    #[prost(bool, tag = "3")]
+    pub is_lifted: bool,
+}
+impl ::prost::Name for RecordProtection {
+    const NAME: &'static str = "RecordProtection";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.RecordProtection".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.RecordProtection".into()
     }
 }
 /// Remembers that a bot has erased a guest.

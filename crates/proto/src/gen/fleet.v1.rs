@@ -26955,6 +26955,9 @@ pub struct Grant {
     /// A call with this id in the metadata `fleet-if-id` reaches no later grant of this name.
     #[prost(string, tag = "1420")]
     pub unique_id: ::prost::alloc::string::String,
+    /// True from a restore of the cluster until ConfirmGrant. The grant does not work meanwhile.
+    #[prost(bool, tag = "1427")]
+    pub unconfirmed: bool,
 }
 impl ::prost::Name for Grant {
     const NAME: &'static str = "Grant";
@@ -27119,6 +27122,41 @@ impl ::prost::Name for RevokeGrantResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.RevokeGrantResponse".into()
+    }
+}
+/// Request for GrantService.ConfirmGrant.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ConfirmGrantRequest {
+    /// Resource name: "grants/{grant}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Idempotency key.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ConfirmGrantRequest {
+    const NAME: &'static str = "ConfirmGrantRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmGrantRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmGrantRequest".into()
+    }
+}
+/// Response of GrantService.ConfirmGrant.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ConfirmGrantResponse {}
+impl ::prost::Name for ConfirmGrantResponse {
+    const NAME: &'static str = "ConfirmGrantResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ConfirmGrantResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ConfirmGrantResponse".into()
     }
 }
 /// Request for GrantService.EndCertificates.
@@ -27497,6 +27535,34 @@ pub mod grant_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Lets a grant work again after a restore of the cluster. Needs the role admin.
+        ///
+        /// A restore switches all grants off, because its backup cannot know of a later revocation.
+        pub async fn confirm_grant(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfirmGrantRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmGrantResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.GrantService/ConfirmGrant",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.GrantService", "ConfirmGrant"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
         /// Refuses the certificates of operators from now on, for good. Needs the role admin.
         ///
         /// Workers can then speak only for themselves and their agents. The caller must not use such a
@@ -27602,6 +27668,16 @@ pub mod grant_service_server {
             request: tonic::Request<super::RevokeGrantRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RevokeGrantResponse>,
+            tonic::Status,
+        >;
+        /// Lets a grant work again after a restore of the cluster. Needs the role admin.
+        ///
+        /// A restore switches all grants off, because its backup cannot know of a later revocation.
+        async fn confirm_grant(
+            &self,
+            request: tonic::Request<super::ConfirmGrantRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfirmGrantResponse>,
             tonic::Status,
         >;
         /// Refuses the certificates of operators from now on, for good. Needs the role admin.
@@ -27870,6 +27946,51 @@ pub mod grant_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RevokeGrantSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.GrantService/ConfirmGrant" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfirmGrantSvc<T: GrantService>(pub Arc<T>);
+                    impl<
+                        T: GrantService,
+                    > tonic::server::UnaryService<super::ConfirmGrantRequest>
+                    for ConfirmGrantSvc<T> {
+                        type Response = super::ConfirmGrantResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfirmGrantRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as GrantService>::confirm_grant(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfirmGrantSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -35257,6 +35378,8 @@ crate::codec::messages_of_calls!(
     ClearBackupTargetResponse,
     ConfirmBackupRequest,
     ConfirmBackupResponse,
+    ConfirmGrantRequest,
+    ConfirmGrantResponse,
     ConfirmNodeDeadRequest,
     ConfirmNodeDeadResponse,
     CopyFleetRequest,

@@ -12,6 +12,7 @@ pub fn record() -> Record {
         claim: Default::default(),
         absent_nodes: Default::default(),
         erased: Vec::new(),
+        protections: Vec::new(),
         fleet: super::agent().fleet,
         is_bounded: true,
         keys: ["openai".parse().unwrap()].into(),

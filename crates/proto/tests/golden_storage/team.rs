@@ -20,6 +20,7 @@ use super::{agent, spec};
 pub fn grant() -> Grant {
     Grant {
         space: None,
+        is_unconfirmed: false,
         name: "app".parse().unwrap(),
         id: "0123456789ab".parse().unwrap(),
         secret_sha256: [7; 32],

@@ -6,7 +6,7 @@ use fleet_definition::history::{Reply, Request};
 use fleet_host::{Answers, Connection, CopyOutcome, Host, Running};
 use fleet_ingress::{KeyHolder, Outbound};
 use fleet_proto::{
-    host::Addressee,
+    host::{Addressee, guest_protection::Kind},
     v1::{
         AdmitPersonRequest, Bot, BotTestResult, ConnectionStart, ExecRequest, ExecResponse,
         ExecStart, InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest,
@@ -90,6 +90,17 @@ pub trait LocalHost: Send + Sync {
     /// Reads or changes the stored conversations of an agent.
     async fn ask_history(&self, id: &AgentId, request: &Request) -> Result<Reply, Status>;
 
+    /// Records an opt-out or the end of a link, which a bot reports.
+    async fn record_protection(
+        &self,
+        _id: &AgentId,
+        _kind: Kind,
+        _guest: &str,
+        _is_lifted: bool,
+    ) -> Result<(), Status> {
+        Err(Status::unimplemented("this host records no protections"))
+    }
+
     /// Returns the settings of a bot.
     fn bot_of(&self, id: &AgentId) -> Option<Bot>;
 
@@ -117,6 +128,16 @@ pub trait LocalHost: Send + Sync {
 impl LocalHost for Host {
     fn members(&self) -> watch::Receiver<Vec<Member>> {
         Host::members(self)
+    }
+
+    async fn record_protection(
+        &self,
+        id: &AgentId,
+        kind: Kind,
+        guest: &str,
+        is_lifted: bool,
+    ) -> Result<(), Status> {
+        Host::record_protection(self, id, kind, guest, is_lifted).await
     }
 
     async fn open_outbound(

@@ -7,7 +7,7 @@ use fleet_definition::history::Request as Order;
 use fleet_host::bot_tests;
 use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound};
 use fleet_proto::{
-    host::{Addressee, HoldCallResponse, TellOutcomeRequest},
+    host::{Addressee, HoldCallResponse, TellOutcomeRequest, guest_protection::Kind},
     resource,
     storage::StoredCall,
     v1::{
@@ -163,6 +163,16 @@ impl Backend for Agents {
     async fn resume(&self, id: &AgentId, note: TellOutcomeRequest) -> Result<(), Status> {
         let TellOutcomeRequest { conversation, text, request_id, .. } = note;
         self.host.ask_history(id, &Order::Resume { conversation, text, request_id }).await.map(drop)
+    }
+
+    async fn record_protection(
+        &self,
+        id: &AgentId,
+        kind: Kind,
+        guest: &str,
+        is_lifted: bool,
+    ) -> Result<(), Status> {
+        self.host.record_protection(id, kind, guest, is_lifted).await
     }
 
     fn note_test_call(&self, conversation: &str, tool: &str) -> bool {

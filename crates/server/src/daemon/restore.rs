@@ -120,8 +120,12 @@ impl Restore {
         })
     }
 
-    /// Returns the names of the grants that work after the restore, even if they were revoked
-    /// since.
+    /// Takes over the erasures, protections and revocations of a later backup of the same cluster.
+    pub fn keep_protections_of(&mut self, later: &Backup) {
+        self.backup.saved.state.keep_protections_of(&later.saved.state);
+    }
+
+    /// Returns the grants that are off after the restore, until an admin confirms them.
     pub fn grants(&self) -> Vec<String> {
         let grants = self.backup.saved.state.grants().values();
         grants.filter(|it| !it.has_expired(clock::now())).map(|it| it.name.to_string()).collect()
@@ -182,7 +186,9 @@ impl Restore {
     fn next_state(&self, how: &Circumstances) -> State {
         let mut state: State = recovered(&self.backup.saved.state, how);
         state.note_restore(how, self.origin.as_ref().map(|origin| origin.snapshot.as_str()));
+        state.distrust_credentials();
         let Some(origin) = &self.origin else { return state };
+        state.end_links(how.at);
         state.accept_restored_homes(how, &self.missing);
         // The location and the credentials in the backup may have been replaced since.
         if let Some(backups) = state.backups().filter(|backups| backups.is_on) {

@@ -1,5 +1,5 @@
 //! Answers the listeners of all nodes: checks paths, stores requests and counts failures.
-//! Also takes the calls of tools that need an approval, and the erasures of guests.
+//! Also takes the calls of tools that need an approval, and the decisions about guests.
 
 use std::{
     sync::{Arc, Mutex},
@@ -25,9 +25,9 @@ use fleet_proto::{
     host::{
         CheckPathRequest, CheckPathResponse, DropCallsRequest, DropCallsResponse, HoldCallRequest,
         HoldCallResponse, ListErasuresRequest, ListErasuresResponse, RecordErasureRequest,
-        RecordErasureResponse, ReportFailuresRequest, ReportFailuresResponse, StoreRequestRequest,
-        StoreRequestResponse, inbox_service_client::InboxServiceClient,
-        inbox_service_server::InboxService,
+        RecordErasureResponse, RecordProtectionRequest, RecordProtectionResponse,
+        ReportFailuresRequest, ReportFailuresResponse, StoreRequestRequest, StoreRequestResponse,
+        inbox_service_client::InboxServiceClient, inbox_service_server::InboxService,
     },
     resource,
     storage::HttpRequest,
@@ -300,6 +300,23 @@ impl InboxService for Service {
             match self.leader(&request)? {
                 Some(mut it) => Ok(it.record_erasure(forwarded(asked.clone())).await?.into_inner()),
                 None => self.api.record_erasure(&bot, asked).await,
+            }
+        };
+        self.until_election(Box::pin(recording)).await.map(Response::new)
+    }
+
+    async fn record_protection(
+        &self,
+        request: Request<RecordProtectionRequest>,
+    ) -> Result<Response<RecordProtectionResponse>, Status> {
+        let asked: &RecordProtectionRequest = request.get_ref();
+        let bot: AgentId = self.bot_of(&request, &asked.agent)?;
+        let recording = async {
+            match self.leader(&request)? {
+                Some(mut it) => {
+                    Ok(it.record_protection(forwarded(asked.clone())).await?.into_inner())
+                }
+                None => self.api.record_protection(&bot, asked).await,
             }
         };
         self.until_election(Box::pin(recording)).await.map(Response::new)

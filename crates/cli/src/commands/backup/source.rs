@@ -32,6 +32,25 @@ pub struct Source {
     pub catalog: Catalog,
     /// The code that opens the keys in the state.
     pub code: RecoveryCode,
+    /// The later backups of the same cluster, the latest first.
+    later: Vec<Stored>,
+}
+
+impl Source {
+    /// Downloads the latest readable state that is newer than this backup, if there is one.
+    pub fn fetch_latest(&self) -> Option<Backup> {
+        self.later.iter().find_map(|stored| {
+            let fetched = fetch_state(&self.restic, stored, &work_directory("state"));
+            if let Err(error) = &fetched {
+                eprintln!(
+                    "warning: the restore lacks the blocks and erasures that only backup {} has, \
+                     because its state cannot be read: {error:#}",
+                    short_id(&stored.snapshot)
+                );
+            }
+            Some(fetched.ok()?.0)
+        })
+    }
 }
 
 fn read_password() -> Result<String> {
@@ -127,6 +146,8 @@ pub fn fetch(
         };
         eprintln!("warning: {name} has {instead}, because the backup failed: {why}");
     }
+    let mut later: Vec<Stored> = listing.backups();
+    later.retain(|it| it.cluster == stored.cluster && it.serial > stored.serial);
     let origin: Origin = Origin { repository, snapshot: stored.snapshot, is_named: id.is_some() };
-    Ok((backup, Source { id: short_id(&origin.snapshot), origin, restic, catalog, code }))
+    Ok((backup, Source { id: short_id(&origin.snapshot), origin, restic, catalog, code, later }))
 }

@@ -198,6 +198,9 @@ pub async fn run(global: &Global, args: Restore) -> Result<ExitCode> {
     };
     let secrets = backup.keys(&code)?;
     let mut restore = restore::Restore::new(backup, secrets)?;
+    if let Some(latest) = source.as_ref().and_then(Source::fetch_latest) {
+        restore.keep_protections_of(&latest);
+    }
     confirm_loss(&restore, &at).await?;
     let report: Option<Report> = source.map(|it| download(&mut restore, it)).transpose()?;
     let Report { lines, lacks_homes } = report.unwrap_or_default();
@@ -221,7 +224,7 @@ fn finish(restore: restore::Restore, data: &DataDir, place: &Place, path: &Path)
     let are_certificates_ended = restore.are_certificates_ended();
     let context = restore.restore(data, place)?;
     let way_in = if are_certificates_ended {
-        "it accepts only grants, and root on this machine".to_owned()
+        "it accepts only confirmed grants, and root on this machine".to_owned()
     } else {
         context.save(path).with_context(|| format!("writing {}", path.display()))?;
         format!("your certificate is in {}", path.display())
@@ -233,8 +236,8 @@ fn finish(restore: restore::Restore, data: &DataDir, place: &Place, path: &Path)
     );
     if !grants.is_empty() {
         eprintln!(
-            "These grants of the backup work, even if they were revoked later: {}. To end a \
-             grant: fleet-cluster access revoke NAME",
+            "These grants are off, because they may have been revoked after the backup: {}. To let \
+             a grant work again: fleet-cluster access confirm NAME --own-keys",
             grants.join(", ")
         );
     }

@@ -8,7 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Grant,
     rejection::Rejection,
-    rules::{RULES_OF_GRANTS, RULES_OF_LIVES, needed_if},
+    rules::{RULES_OF_GRANTS, RULES_OF_LIVES, RULES_OF_PROTECTIONS, needed_if},
     state::State,
 };
 
@@ -101,6 +101,26 @@ pub struct RevokeGrant {
 impl Apply for RevokeGrant {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.remove_grant(&self.name).ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
+        Ok(Outcome::Done(context.revision))
+    }
+}
+
+/// Lets a grant work again after a restore of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfirmGrant {
+    /// Name of the grant.
+    pub name: GrantName,
+}
+
+impl Apply for ConfirmGrant {
+    fn min_rules(&self) -> u32 {
+        RULES_OF_PROTECTIONS
+    }
+
+    fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
+        let grant = state.grants().get(&self.name);
+        let grant = grant.ok_or_else(|| Rejection::GrantUnknown(self.name.clone()))?;
+        state.put_grant(Grant { is_unconfirmed: false, ..Grant::clone(grant) });
         Ok(Outcome::Done(context.revision))
     }
 }

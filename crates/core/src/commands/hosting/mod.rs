@@ -6,6 +6,7 @@ pub(super) mod edit_bot;
 pub(super) mod lives;
 pub(super) mod purge_fleet;
 pub(super) mod record_erasure;
+pub(super) mod record_protection;
 pub(crate) mod record_usage;
 pub(super) mod shares;
 pub(super) mod site;

@@ -92,6 +92,8 @@ pub struct Grant {
     pub expires: Option<Timestamp>,
     /// Time of its creation.
     pub created: Timestamp,
+    /// True from a restore of the cluster until an admin confirms that the grant was not revoked.
+    pub is_unconfirmed: bool,
 }
 
 impl Grant {

@@ -73,6 +73,41 @@ pub struct ErasedGuest {
     pub guest: u64,
 }
 
+/// The kinds of a [`Protection`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProtectionKind {
+    /// The owner has blocked the guest.
+    Block,
+    /// The guest has sent STOP.
+    OptOut,
+    /// A link has ended. The entry names no guest, because an older HOME ends all its links.
+    Unlink,
+}
+
+/// A decision about a guest that no restore may undo.
+///
+/// See [`RecordProtection`](crate::commands::RecordProtection).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Protection {
+    /// The bot, which need not exist any more.
+    pub bot: AgentName,
+    /// The decision.
+    pub kind: ProtectionKind,
+    /// Random number, which the bot's HOME records, too.
+    pub number: u64,
+    /// Keyed hash of the guest's id; 0 for [`ProtectionKind::Unlink`].
+    pub guest: u64,
+    /// The encrypted id. A hash would not do, because an older HOME may not know the guest yet.
+    pub sealed: Vec<u8>,
+}
+
+impl Protection {
+    /// Returns the subject of the decision. A fleet has one entry for each subject.
+    pub(crate) fn subject(&self) -> (&AgentName, ProtectionKind, u64) {
+        (&self.bot, self.kind, self.guest)
+    }
+}
+
 /// The record of a name whose fleet has had bounds, or was applied, suspended, deleted or purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenancy {
@@ -100,6 +135,8 @@ pub struct Tenancy {
     pub absent_nodes: BTreeMap<NodeId, Epoch>,
     /// The guests that the fleet's bots have erased, the oldest first.
     pub erased: Vec<ErasedGuest>,
+    /// The blocks, opt-outs and ended links of the fleet's bots, the oldest first.
+    pub protections: Vec<Protection>,
     /// The deleted fleet whose remains the name has, until they are purged or adopted.
     pub left_by: Option<UniqueId>,
 }
@@ -120,6 +157,7 @@ impl Tenancy {
             claim: Claim::default(),
             absent_nodes: BTreeMap::new(),
             erased: Vec::new(),
+            protections: Vec::new(),
             left_by: None,
         }
     }

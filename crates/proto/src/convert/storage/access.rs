@@ -26,6 +26,7 @@ pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
         fleets: grant.fleets.iter().map(ToString::to_string).collect(),
         expires_ms: grant.expires.map_or(0, |at| at.0),
         created_ms: grant.created.0,
+        is_unconfirmed: grant.is_unconfirmed,
     }
 }
 
@@ -43,6 +44,7 @@ pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
         fleets: get_fleets(&grant.fleets)?,
         expires: (grant.expires_ms > 0).then_some(Timestamp(grant.expires_ms)),
         created: Timestamp(grant.created_ms),
+        is_unconfirmed: grant.is_unconfirmed,
     })
 }
 

@@ -2,13 +2,19 @@
 
 use fleet_core::{
     commands::{
-        ClaimFleets, ConfirmFleetPurged, ContinuePurge, PurgeFleet, RecordErasure, WantedClaim,
+        ClaimFleets, ConfirmFleetPurged, ContinuePurge, PurgeFleet, RecordErasure,
+        RecordProtection, WantedClaim,
     },
-    model::{AgentDefaults, Bounds, Claim, ClaimedPart, ErasedGuest, Suspension, Tenancy},
+    model::{
+        AgentDefaults, Bounds, Claim, ClaimedPart, ErasedGuest, Protection, Suspension, Tenancy,
+    },
 };
 use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Revision, Timestamp};
 
-use super::{Result, get_network, get_purge_stage, parse, put_network, put_purge_stage};
+use super::{
+    Result, get_network, get_protection_kind, get_purge_stage, need, parse, put_network,
+    put_protection_kind, put_purge_stage,
+};
 use crate::storage as wire;
 
 pub(super) fn put_limits(limits: ResourceLimits) -> wire::ResourceLimits {
@@ -135,6 +141,44 @@ pub(super) fn get_erasure(command: wire::RecordErasure) -> Result<RecordErasure>
     Ok(RecordErasure { agent: parse("agent", &agent)?, erasure, guests })
 }
 
+fn put_protection(protection: &Protection) -> wire::Protection {
+    let Protection { bot, kind, number, guest, sealed } = protection.clone();
+    wire::Protection {
+        bot: bot.to_string(),
+        kind: put_protection_kind(kind),
+        number,
+        guest,
+        sealed,
+    }
+}
+
+fn get_protection(protection: wire::Protection) -> Result<Protection> {
+    let wire::Protection { bot, kind, number, guest, sealed } = protection;
+    Ok(Protection {
+        bot: parse("bot", &bot)?,
+        kind: get_protection_kind(kind)?,
+        number,
+        guest,
+        sealed,
+    })
+}
+
+pub(super) fn put_protecting(command: &RecordProtection) -> wire::RecordProtection {
+    wire::RecordProtection {
+        fleet: command.fleet.to_string(),
+        protection: Some(put_protection(&command.protection)),
+        is_lifted: command.is_lifted,
+    }
+}
+
+pub(super) fn get_protecting(command: wire::RecordProtection) -> Result<RecordProtection> {
+    Ok(RecordProtection {
+        fleet: parse("fleet", &command.fleet)?,
+        protection: get_protection(need("protection", command.protection)?)?,
+        is_lifted: command.is_lifted,
+    })
+}
+
 pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
     wire::TenancyRecord {
         fleet: tenancy.fleet.to_string(),
@@ -143,6 +187,7 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
         claim: (tenancy.claim != Claim::default()).then(|| put_claim(&tenancy.claim)),
         absent_nodes: tenancy.absent_nodes.iter().map(|(node, epoch)| (node.0, epoch.0)).collect(),
         erased: tenancy.erased.iter().map(put_erased).collect(),
+        protections: tenancy.protections.iter().map(put_protection).collect(),
         left_by: tenancy.left_by.as_ref().map(ToString::to_string).unwrap_or_default(),
         stage: put_purge_stage(tenancy.stage),
         purge: tenancy.purge,
@@ -171,6 +216,7 @@ pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
             .map(|(node, epoch)| (NodeId(node), Epoch(epoch)))
             .collect(),
         erased: tenancy.erased.into_iter().map(get_erased).collect::<Result<_>>()?,
+        protections: tenancy.protections.into_iter().map(get_protection).collect::<Result<_>>()?,
         left_by: left_by.map(|id| parse("unique id", id)).transpose()?,
         stage: get_purge_stage(tenancy.stage)?,
         purge: tenancy.purge,

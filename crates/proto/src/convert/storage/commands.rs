@@ -150,6 +150,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::WithdrawCalls(o) => Wire::WithdrawCalls(super::approvals::put_withdraw(o)),
         Op::NoteWrites(o) => Wire::NoteWrites(super::writes::put_command(o)),
         Op::RecordErasure(o) => Wire::RecordErasure(super::bounds::put_erasure(o)),
+        Op::RecordProtection(o) => Wire::RecordProtection(super::bounds::put_protecting(o)),
         Op::ClaimFleets(o) => Wire::ClaimFleets(super::bounds::put_claims(o)),
         Op::SetCopyLists(o) => Wire::SetCopyLists(super::writes::put_lists(o)),
         Op::NoteNewerStates(o) => Wire::NoteNewerStates(super::writes::put_newer(o)),
@@ -189,6 +190,7 @@ pub(super) fn put_operation(operation: &core::Operation) -> wire::command::Opera
         Op::CountWebhooks(o) => Wire::CountWebhooks(super::webhooks::put_failures(o)),
         Op::CreateGrant(o) => Wire::CreateGrant(access::put_create_grant(o)),
         Op::RevokeGrant(o) => Wire::RevokeGrant(o.name.to_string()),
+        Op::ConfirmGrant(o) => Wire::ConfirmGrant(o.name.to_string()),
         Op::EndCertificates(_) => Wire::EndCertificates(wire::EndCertificates {}),
         Op::SeparateFleets(o) => Wire::SeparateFleets(o.is_on),
         Op::SetCompatibility(o) => Wire::SetCompatibility(old_settings::put_command(o)),
@@ -612,6 +614,7 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::WithdrawCalls(o) => Op::WithdrawCalls(super::approvals::get_withdraw(o)),
         Wire::NoteWrites(o) => Op::NoteWrites(super::writes::get_command(o)?),
         Wire::RecordErasure(o) => Op::RecordErasure(super::bounds::get_erasure(o)?),
+        Wire::RecordProtection(o) => Op::RecordProtection(super::bounds::get_protecting(o)?),
         Wire::ClaimFleets(o) => Op::ClaimFleets(super::bounds::get_claims(&o)?),
         Wire::SetCopyLists(o) => Op::SetCopyLists(super::writes::get_lists(o)?),
         Wire::NoteNewerStates(o) => Op::NoteNewerStates(super::writes::get_newer(o)?),
@@ -659,6 +662,9 @@ pub(super) fn get_operation(operation: wire::command::Operation) -> Result<core:
         Wire::ConfirmFleetPurged(o) => Op::ConfirmFleetPurged(super::bounds::get_confirm(&o)?),
         Wire::CountWebhooks(o) => Op::CountWebhooks(super::webhooks::get_failures(o)?),
         Wire::CreateGrant(o) => Op::CreateGrant(access::get_create_grant(o)?),
+        Wire::ConfirmGrant(name) => {
+            Op::ConfirmGrant(core::commands::ConfirmGrant { name: parse("grant", &name)? })
+        }
         Wire::RevokeGrant(name) => {
             Op::RevokeGrant(core::commands::RevokeGrant { name: parse("grant", &name)? })
         }

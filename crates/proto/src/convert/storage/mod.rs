@@ -197,6 +197,9 @@ coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
 coded!(put_network, get_network, core::model::Network, "network",
     0 => core::model::Network::All, 1 => core::model::Network::Internet,
     2 => core::model::Network::Local);
+coded!(put_protection_kind, get_protection_kind, core::model::ProtectionKind, "protection",
+    1 => core::model::ProtectionKind::Block, 2 => core::model::ProtectionKind::OptOut,
+    3 => core::model::ProtectionKind::Unlink);
 coded!(put_purge_stage, get_purge_stage, PurgeStage, "stage of a purge",
     0 => PurgeStage::Idle, 1 => PurgeStage::Records, 2 => PurgeStage::Nodes);
 coded!(put_idle, get_idle, core::model::Idle, "treatment of an idle agent",

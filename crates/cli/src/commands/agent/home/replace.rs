@@ -149,8 +149,8 @@ pub async fn replace(
     eprintln!("agent {agent} has {new}");
     if let Some(bot) = before.spec.and_then(|it| it.bot) {
         eprintln!(
-            "warning: the bot's blocks, takeovers, admissions and SMS opt-outs are those of this \
-             HOME's time: check `fleet-cluster conversation list {agent}`, and repeat later changes"
+            "the bot keeps its blocks, opt-outs and erasures; its takeovers and admissions are those \
+             of this HOME's time"
         );
         if bot.link_guests {
             eprintln!("warning: the bot ends all links of its guests, who may link again");

@@ -381,6 +381,7 @@ impl Session {
             model_provider_url: provider.unwrap_or_default().to_owned(),
             may_delegate,
             last_erasure: state.last_erasure(&agent.id),
+            last_protection: state.last_protection(&agent.id),
             tcp_routes: fleet_proto::convert::models::tcp_routes(&fleet.models),
             is_separated: true,
             parked_retry_ms: state.retries_parked().then_some(self.leader.timers.parked_retry_ms),

@@ -1,0 +1,28 @@
+//! Examples of the records and commands that keep a restore from undoing a protection.
+
+use fleet_core::{
+    Operation as Op, Record,
+    commands::{ConfirmGrant, RecordProtection},
+    model::{Grant, Protection, ProtectionKind, Tenancy},
+};
+
+fn protection(kind: ProtectionKind) -> Protection {
+    Protection { bot: super::agent().agent, kind, number: 7, guest: 8, sealed: vec![9] }
+}
+
+pub fn records() -> [Record; 2] {
+    let kinds = [ProtectionKind::Block, ProtectionKind::OptOut, ProtectionKind::Unlink];
+    let protections = kinds.map(protection).into();
+    [
+        Record::Tenancy(Tenancy { protections, ..Tenancy::new(super::agent().fleet) }),
+        Record::Grant(Box::new(Grant { is_unconfirmed: true, ..super::team::grant() })),
+    ]
+}
+
+pub fn operations() -> [Op; 2] {
+    let (fleet, protection) = (super::agent().fleet, protection(ProtectionKind::Block));
+    [
+        Op::RecordProtection(RecordProtection { fleet, protection, is_lifted: true }),
+        Op::ConfirmGrant(ConfirmGrant { name: super::team::grant().name }),
+    ]
+}
