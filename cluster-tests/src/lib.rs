@@ -245,6 +245,10 @@ impl Cluster {
             cluster.start(number);
         }
         cluster.wait_active(count);
+        if count == 1 {
+            // A lone node has a problem until its operator decides about backups.
+            cluster.ok(&["backup", "off"]);
+        }
         self
     }
 

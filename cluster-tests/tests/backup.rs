@@ -103,12 +103,10 @@ fn a_full_disk_leaves_the_earlier_backup() {
 #[test]
 fn a_voter_makes_a_backup_by_itself() {
     let (cluster, _) = cluster();
-    let before = cluster.json(&["status"])["status"]["problems"].clone();
-    assert!(!before.to_string().contains("BACKUP_OLD"), "{before}");
     // Only the data directory of this host is its own, so the backup goes there.
     let file = "/var/lib/fleet-cluster/daily.backup";
     let said = cluster.on(1, &["backup", "export-state", file], "");
     assert_eq!(said.code, 0, "{said:?}");
-    assert!(!said.err.contains("warning"), "the cluster notes the backup: {said:?}");
+    assert!(!said.err.contains("warning"), "{said:?}");
     assert!(cluster.folder(1, "data").join("daily.backup").exists());
 }

@@ -13,7 +13,7 @@ const MARK: &str = "ofthetest";
 fn command(fleet: &str, options: &str) -> String {
     format!(
         "fleet-cluster setup {fleet}/bot --provider {STAND_INS}/v1 --key-file key \
-         --model gpt-4.1 --persona 'You are Max, the cook.' {options}"
+         --model gpt-4.1 --persona 'You are Max, the cook.' --backup later {options}"
     )
 }
 

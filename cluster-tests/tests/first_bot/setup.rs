@@ -71,7 +71,11 @@ fn wrong_answers_are_asked_again_and_a_repeated_run_overwrites_nothing() {
 
     seen += &answer_badly(&machines);
     assert!(seen.contains("shuts gpt-4.1 down on 2027-01-14"), "{seen}");
-    seen += &machines.run(1, SETUP).ends(0, "my/bot is set up");
+    let mut last = machines.run(1, SETUP);
+    last.answer("Backups", "/missing");
+    last.expect("there is no folder");
+    last.answer("Backups", "none");
+    seen += &last.ends(0, "my/bot is set up");
     machines.await_text("4711: Hello, I am Ida.");
     assert!(!machines.get("texts").contains("13: "), "the stranger has got an answer");
     seen += &(machines.read("my.yaml") + &machines.cluster.log(1));
@@ -131,6 +135,7 @@ fn without_a_token_the_first_bot_gets_a_web_chat() {
     terminal.answer("API key", KEY);
     terminal.answer("Telegram", "");
     terminal.answer("Web chat", "yes");
+    terminal.answer("Backups", "");
     terminal.ends(0, "fleet-cluster agent web-chat my/bot");
     let manifest = machines.read("my.yaml").replace(['"', '\''], "");
     assert!(manifest.contains("forget_after: 30d"), "{manifest}");
@@ -168,6 +173,7 @@ fn slow_a_real_model_answers_through_a_local_server() {
     terminal.answer("Persona", "You answer questions about geography in one sentence.");
     terminal.answer("Telegram", TOKEN);
     terminal.answer("Who", "everyone");
+    terminal.answer("Backups", "none");
     terminal.ends(0, "smol answers");
     println!("{}", machines.read("my.yaml"));
     machines.write(42, "What is the capital of France?");

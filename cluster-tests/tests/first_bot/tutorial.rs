@@ -33,7 +33,7 @@ impl Reader {
         let mut terminal = self.machines.run(host, command);
         self.machines.start_daemon(host, &mut terminal);
         let questions: Vec<_> = shown.iter().filter_map(|line| line.split_once("):")).collect();
-        assert!(questions.len() <= 6);
+        assert!(questions.len() <= 7);
         for (question, answer) in questions {
             let answer = match question.split(' ').next().unwrap() {
                 "API" => KEY,

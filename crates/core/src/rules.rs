@@ -161,6 +161,9 @@ pub const RULES_OF_LIVES: u32 = 14;
 /// First version that stores blocks, opt-outs, ended links, and grants that await a confirmation.
 pub(crate) const RULES_OF_PROTECTIONS: u32 = 14;
 
+/// First version that stores the wish for no backups, although no target was ever set.
+pub(crate) const RULES_OF_DECLINED_BACKUPS: u32 = 14;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -88,7 +88,7 @@ pub const KINDS: &[ProblemKind] = &[
     ),
     kind("GRANT_EXPIRES", Warning, "the grant {} expires soon", "access list"),
     kind("GRANTS_UNCONFIRMED", Warning, "grants are off since a restore", "access list"),
-    kind("BACKUP_OLD", Warning, "there is no recent backup", "backup status"),
+    kind("BACKUP_OLD", Warning, "no backup has the HOMEs", "backup status"),
     kind("BACKUP_FAILING", Warning, "the latest backup failed", "backup now"),
     kind("BACKUP_DAMAGED", Warning, "backups at the target are damaged", "backup list"),
     kind("BACKUP_REPAIRED", Hint, "the target has lost data of backups", "backup status"),

@@ -11,6 +11,7 @@ use std::{
 
 use fleet_client::{Context, Identity, Token, connect_any_member};
 use fleet_control::data_dir::DataDir;
+use fleet_core::{Command, Operation, commands::SetBackupTarget};
 use fleet_proto::v1::{
     self, CreateTokenRequest, Role, node::State, token_service_client::TokenServiceClient,
 };
@@ -67,6 +68,19 @@ pub fn run(test: impl AsyncFnOnce(&mut Testbed)) {
 
 /// Does [`run`] with other settings of the first node.
 pub fn run_with(configure: fn(&mut Config), test: impl AsyncFnOnce(&mut Testbed)) {
+    run_formed(configure, true, test);
+}
+
+/// Does [`run`] with an operator who has not yet stated that she wants no backups.
+pub fn run_undecided(test: impl AsyncFnOnce(&mut Testbed)) {
+    run_formed(|_| {}, false, test);
+}
+
+fn run_formed(
+    configure: fn(&mut Config),
+    declines_backups: bool,
+    test: impl AsyncFnOnce(&mut Testbed),
+) {
     static OBSERVING: Once = Once::new();
     OBSERVING.call_once(observe_process);
     HAS_PANICKED.set(false);
@@ -75,6 +89,9 @@ pub fn run_with(configure: fn(&mut Config), test: impl AsyncFnOnce(&mut Testbed)
         TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a folder");
     run_paused(Box::pin(async {
         let mut bed: Testbed = Testbed::form(folder.path(), configure).await;
+        if declines_backups {
+            bed.decline_backups().await;
+        }
         timeout(TEST_MAX, Box::pin(test(&mut bed))).await.expect("the test ends within an hour");
         assert!(!HAS_PANICKED.get(), "a task has panicked");
         for node in &bed.nodes {
@@ -106,6 +123,21 @@ impl Testbed {
             Self { folder: folder.to_owned(), world, nodes: vec![first], admin, operator };
         bed.wait_joined(Role::Voter).await;
         bed
+    }
+
+    /// Ends the problem that each lone node has at first, without an entry in the audit.
+    async fn decline_backups(&self) {
+        let command: Command = Command {
+            at: fleet_runtime::clock::now(),
+            request: None,
+            operation: Operation::SetBackupTarget(SetBackupTarget { target: None }),
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+            if_ids: Vec::new(),
+        };
+        let raft = self.node(1).key_replacement().raft;
+        raft.propose(raft.status().term, raft.rules(), &[command]).await.expect("the node leads");
     }
 
     /// Adds a node, and waits until the node is active.

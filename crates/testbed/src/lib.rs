@@ -30,7 +30,7 @@ mod time;
 pub mod worlds;
 
 pub use calls::{agent_name, agent_request, task_request};
-pub use cluster::{Testbed, run, run_with};
+pub use cluster::{Testbed, run, run_undecided, run_with};
 pub use host::Sickness;
 pub use node::Node;
 pub use script::{Defect, Message, Outcome};

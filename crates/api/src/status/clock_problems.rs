@@ -72,7 +72,7 @@ pub(crate) fn of_missing_backup(
             true => cluster_age_ms(state, leader, cluster.created, time).max(led_ms),
             false => by_calendar_ms.max(led_ms),
         };
-        of_backups(cluster, time, age_ms)
+        of_backups(state, age_ms)
     };
     let mut disputing = found.clocks_ahead_ms.values().filter(|_| found.is_time_disputed);
     by_clock(0).filter(|_| disputing.all(|ahead_ms| by_clock(*ahead_ms).is_some()))

@@ -10,8 +10,7 @@ use fleet_control::{
     network::ports,
 };
 use fleet_core::{
-    Agent, ChangeState, Cluster, Desired, MoveRule, Node, NodeStatus, PendingReason, Schedulable,
-    State,
+    Agent, ChangeState, Desired, MoveRule, Node, NodeStatus, PendingReason, Schedulable, State,
     model::{AgentSpec, Backups, Network, Rollout},
     scheduler::{
         condition::{Condition, Finding, Reason},
@@ -185,39 +184,28 @@ pub(crate) fn of_certificates(ends: Timestamp, now: Timestamp) -> Option<Problem
     })
 }
 
-/// Age of the latest backup from which on `status` warns, in milliseconds. It is one week.
+/// Age from which on a cluster with copies needs a backup, too, in milliseconds. It is one week.
 const BACKUP_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// Time by which a stored time may be ahead of the leader's clock, in milliseconds. A later time
 /// comes from a wrong clock, and would hide that backups are missing.
 const AHEAD_MAX_MS: u64 = 3_600 * 1_000;
 
-/// Warns when the latest backup is old or dated in the future, or when an old cluster has none.
-/// `age_ms` returns the age of the cluster.
-pub(crate) fn of_backups(
-    cluster: &Cluster,
-    now: Timestamp,
-    age_ms: impl FnOnce() -> u64,
-) -> Option<Problem> {
-    let latest = cluster.backed_up;
-    let is_ahead = latest > now.plus_ms(AHEAD_MAX_MS);
-    let is_due = match latest {
-        Timestamp(0) => age_ms() >= BACKUP_MS,
-        _ => is_ahead || latest.plus_ms(BACKUP_MS) <= now,
+/// Warns of a cluster whose operator has neither set nor declined a target. An export of the state
+/// does not count, because it has no HOMEs. `age_ms` returns the age of the cluster.
+pub(crate) fn of_backups(state: &State, age_ms: impl FnOnce() -> u64) -> Option<Problem> {
+    let message: &str = if !state.lacks_backup_decision() {
+        return None;
+    } else if state.nodes().len() == 1 && !state.agents().is_empty() {
+        "no backup has the HOMEs, and no other node has a copy: one lost disk loses them all"
+    } else if age_ms() >= BACKUP_MS {
+        "nobody has stored a backup of this cluster with its HOMEs yet"
+    } else {
+        return None;
     };
-    is_due.then(|| {
-        let days = now.0.saturating_sub(latest.0) / (24 * 3_600 * 1_000);
-        let message = match cluster.backed_up {
-            Timestamp(0) => "nobody has stored a backup of this cluster yet".to_owned(),
-            _ if is_ahead => "the latest backup is dated in the future, so its age is unknown; a \
-                              clock is wrong, or was wrong then"
-                .to_owned(),
-            _ => format!("the latest backup is {days} days old"),
-        };
-        let action = "`fleet-cluster backup export-state FILE`; if a daily timer should do this, see \
-                      `systemctl status fleet-cluster-backup` on the voters";
-        problem("BACKUP_OLD", message, action)
-    })
+    let action = "set a target with `fleet-cluster backup to LOCATION`, or state that you want \
+                  none with `fleet-cluster backup off`";
+    Some(problem("BACKUP_OLD", message.into(), action))
 }
 
 /// Time that a backup may take beyond two intervals before `status` warns, in milliseconds.
@@ -723,14 +711,7 @@ mod tests {
 
     #[test]
     fn a_time_in_the_future_hides_no_missing_backup() {
-        let mut cluster = fleet_control::test_records::state().cluster().unwrap().clone();
         let (now, ahead) = (Timestamp(2 * BACKUP_MS), Timestamp(50 * BACKUP_MS));
-        (cluster.created, cluster.backed_up) = (Timestamp(1), ahead);
-        assert!(of_backups(&cluster, now, || 0).unwrap().message.contains("dated in the future"));
-        (cluster.created, cluster.backed_up) = (ahead, Timestamp(1));
-        assert!(of_backups(&cluster, now, || 0).unwrap().message.contains("13 days old"));
-        cluster.backed_up = now.plus_ms(AHEAD_MAX_MS);
-        assert!(of_backups(&cluster, now, || 0).is_none());
         let backups = Backups { is_on: true, complete: ahead, ..Backups::default() };
         assert_eq!(of_target(&backups, now)[0].reason, "BACKUP_STALE");
     }

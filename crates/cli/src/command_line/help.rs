@@ -137,6 +137,7 @@ fn option_groups(path: &str) -> &'static [Group] {
                 "Slack and WhatsApp",
                 "app-token-file app-secret-file verify-token-file account channel-server",
             ),
+            ("Cluster", "advertise backup"),
         ],
         "init" | "join" => &[THIS_NODE],
         "restore" => &[CREDENTIALS, THIS_NODE],

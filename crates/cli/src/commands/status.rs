@@ -99,12 +99,13 @@ fn backups(status: &ClusterStatus) -> Option<String> {
 
 /// Returns the hint that the HOMEs are in no backup, or an empty text.
 ///
-/// The hint is no problem even with `--strict`, so that an upgrade changes no exit status.
+/// The hint is no problem even with `--strict`, because the cluster itself raises `BACKUP_OLD`.
 fn backup_hint(status: &ClusterStatus) -> &'static str {
     const HINT: &str =
         "\nhint: no backup has the HOMEs\n  set a target with `fleet-cluster backup to LOCATION`";
     let lacks_target = status.backups.as_ref().is_some_and(|backups| backups.target.is_none());
-    if lacks_target && status.agents > 0 { HINT } else { "" }
+    let is_problem: bool = status.problems.iter().any(|it| it.reason == "BACKUP_OLD");
+    if lacks_target && !is_problem && status.agents > 0 { HINT } else { "" }
 }
 
 /// Returns each problem with those that it stands for. Many agents of a fleet share an entry,

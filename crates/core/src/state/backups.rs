@@ -4,16 +4,22 @@ use alloc::boxed::Box;
 
 use fleet_types::{AgentId, Revision, share};
 
-use crate::{model::Backups, state::State};
+use crate::{model::Backups, rules::RULES_OF_DECLINED_BACKUPS, state::State};
 
 /// Purged names that the record holds until the next backup. Later backups retain the last HOME of
 /// any further name.
 const PURGED_MAX: usize = 10_000;
 
 impl State {
-    /// Returns the record of the backups; none if no operator has ever set a target.
+    /// Returns the record of the backups; none until an operator sets or declines a target.
     pub fn backups(&self) -> Option<&Backups> {
         self.tables.backups.get(&()).map(Box::as_ref)
+    }
+
+    /// Returns whether an operator has yet to set a target, or to state that she wants none.
+    pub fn lacks_backup_decision(&self) -> bool {
+        // Older rules cannot store the second choice.
+        self.backups().is_none() && self.rules() >= RULES_OF_DECLINED_BACKUPS
     }
 
     /// Stores the record of the backups as of `revision`.

@@ -9692,6 +9692,8 @@ pub mod backup_service_client {
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
         /// Switches backups to the target off, and forgets the credentials. The repository stays.
+        ///
+        /// Also states that the operator wants no backups, which ends the problem BACKUP_OLD.
         pub async fn clear_backup_target(
             &mut self,
             request: impl tonic::IntoRequest<super::ClearBackupTargetRequest>,
@@ -9888,9 +9890,9 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("fleet.v1.BackupService", "CreateBackup"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Records that a backup was stored.
+        /// Records that a backup of the state was stored.
         ///
-        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
+        /// Such a backup has no HOMEs, so it does not end the problem BACKUP_OLD.
         pub async fn confirm_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmBackupRequest>,
@@ -9946,6 +9948,8 @@ pub mod backup_service_server {
             tonic::Status,
         >;
         /// Switches backups to the target off, and forgets the credentials. The repository stays.
+        ///
+        /// Also states that the operator wants no backups, which ends the problem BACKUP_OLD.
         async fn clear_backup_target(
             &self,
             request: tonic::Request<super::ClearBackupTargetRequest>,
@@ -10021,9 +10025,9 @@ pub mod backup_service_server {
             tonic::Response<Self::CreateBackupStream>,
             tonic::Status,
         >;
-        /// Records that a backup was stored.
+        /// Records that a backup of the state was stored.
         ///
-        /// The status of the cluster has the problem BACKUP_OLD when the latest backup is older than a week.
+        /// Such a backup has no HOMEs, so it does not end the problem BACKUP_OLD.
         async fn confirm_backup(
             &self,
             request: tonic::Request<super::ConfirmBackupRequest>,

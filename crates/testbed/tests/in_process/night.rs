@@ -7,11 +7,12 @@ use fleet_proto::{
     lease::{ReportFaultRequest, lease_service_client::LeaseServiceClient},
     v1::{
         self, ClusterStatus, Event, Fleet, ModelRoute, Problem, Role,
-        cluster_service_client::ClusterServiceClient, event_service_client::EventServiceClient,
-        model_route::Api, node_service_client::NodeServiceClient,
+        backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,
+        event_service_client::EventServiceClient, model_route::Api,
+        node_service_client::NodeServiceClient,
     },
 };
-use fleet_testbed::{Sickness, Testbed, jump, run, skip_calendar, worlds::Scene};
+use fleet_testbed::{Sickness, Testbed, jump, run, run_undecided, skip_calendar, worlds::Scene};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
@@ -117,8 +118,24 @@ fn two_clocks_that_differ_are_both_named_and_age_no_backup() {
 }
 
 #[test]
+fn a_lone_node_has_a_problem_until_its_operator_decides_about_backups() {
+    run_undecided(async |bed| {
+        assert_eq!(bed.problem("BACKUP_OLD").await, None);
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let mut backups = BackupServiceClient::new(bed.admin());
+        let create_time = Some(fleet_proto::convert::api::timestamp(fleet_runtime::clock::now()));
+        let export = v1::ConfirmBackupRequest { create_time, ..Default::default() };
+        backups.confirm_backup(export).await.unwrap();
+        await_problem(&bed.admin(), "BACKUP_OLD", "no other node has a copy").await;
+        backups.clear_backup_target(v1::ClearBackupTargetRequest::default()).await.unwrap();
+        assert_eq!(bed.problem("BACKUP_OLD").await, None);
+    });
+}
+
+#[test]
 fn a_step_of_the_clock_does_not_age_a_new_cluster() {
-    run(async |bed| {
+    run_undecided(async |bed| {
         await_event(&bed.admin(), 1, "DAEMON_STARTED", 0).await;
         skip_calendar(DAY * 30);
         await_event(&bed.admin(), 1, "CLOCK_STEPPED", 0).await;

@@ -156,8 +156,8 @@ impl Scrape {
         for (id, answers) in api.copies.uncopied() {
             uncopied.with_label_values(&[id.fleet.as_str()]).add(float(answers.count));
         }
-        let help = "Time of the latest backup of the state; 0 for none.";
-        let backed_up = state.cluster().map_or(0, |cluster| cluster.backed_up.0 / 1_000);
+        let help = "Time of the latest complete backup to the target; 0 for none.";
+        let backed_up = state.backups().map_or(0, |backups| backups.complete.0 / 1_000);
         self.single("fleet_backup_timestamp_seconds", help, backed_up);
     }
 

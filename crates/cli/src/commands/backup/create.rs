@@ -11,8 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use fleet_control::backup::Backup;
 use fleet_proto::v1::{
-    ConfirmBackupRequest, CreateBackupRequest, CreateBackupResponse,
-    backup_service_client::BackupServiceClient,
+    CreateBackupRequest, CreateBackupResponse, backup_service_client::BackupServiceClient,
 };
 use futures::{Stream, TryStreamExt};
 use tonic::Status;
@@ -20,8 +19,7 @@ use tonic::Status;
 use super::local::{content, taken};
 use crate::{
     args::Global,
-    client::{call, client_by_config, request_id},
-    exit,
+    client::{call, client_by_config},
     output::file::{directory_of, save},
 };
 
@@ -98,14 +96,6 @@ pub async fn run(global: &Global, file: Option<PathBuf>, config: &Path) -> Resul
     );
     if directory == Path::new(DIRECTORY) {
         remove_old(&directory).context("removing old backups")?;
-    }
-    let request = ConfirmBackupRequest { create_time: Some(at), request_id: request_id() };
-    let noted = call!(client, BackupServiceClient::confirm_backup, request).await;
-    if let Err(status) = noted {
-        let why = exit::describe(&status.into());
-        eprintln!(
-            "warning: the backup is complete, but the cluster could not note its time: {why}"
-        );
     }
     Ok(())
 }

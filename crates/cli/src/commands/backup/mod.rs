@@ -10,7 +10,7 @@ mod rehearsal;
 #[cfg(feature = "server")]
 pub mod source;
 mod stored;
-mod target;
+pub mod target;
 
 use std::process::ExitCode;
 
@@ -87,7 +87,7 @@ pub enum Backup {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Switch backups to the target off; the earlier backups stay
+    /// State that you want no backups to a target; the earlier backups stay
     Off,
     /// The commands for files of backups.
     #[cfg(feature = "server")]

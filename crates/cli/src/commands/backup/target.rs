@@ -188,7 +188,7 @@ pub async fn now(client: &Client, read_all: bool, wait: Wait) -> Result<()> {
 pub async fn off(client: &Client) -> Result<()> {
     let request = ClearBackupTargetRequest { request_id: request_id() };
     call!(client, BackupServiceClient::clear_backup_target, request).await?;
-    eprintln!("backups are off; the earlier ones stay at their target, and need their password");
+    eprintln!("backups are off; any earlier ones stay at their target, and need their password");
     Ok(())
 }
 

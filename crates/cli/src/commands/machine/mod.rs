@@ -36,7 +36,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 // No doc comment, because clap would show it as the description of the whole program.
 #[derive(Subcommand)]
 pub enum Machine {
-    /// Set up a bot in six questions, and a cluster if there is none
+    /// Set up a bot in seven questions, and a cluster if there is none
     ///
     /// Checks each answer at once, writes a manifest without secrets, and applies it. An option
     /// replaces its question. A repeated run goes on with the manifest, and overwrites nothing.

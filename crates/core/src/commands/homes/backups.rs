@@ -11,6 +11,7 @@ use crate::{
     commands::{Apply, Context, NoteBackup, Outcome},
     model::{BackupChecks, BackupRun, BackupTarget},
     rejection::Rejection,
+    rules::RULES_OF_DECLINED_BACKUPS,
     state::State,
 };
 
@@ -23,11 +24,13 @@ pub struct SetBackupTarget {
 
 impl Apply for SetBackupTarget {
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
-        let Context { revision, at, .. } = context;
+        let Context { revision, at, rules } = context;
         state.cluster().ok_or(Rejection::NoCluster)?;
         let mut backups = state.backups().cloned().unwrap_or_default();
+        let is_first_decision: bool =
+            rules >= RULES_OF_DECLINED_BACKUPS && state.backups().is_none();
         match &self.target {
-            None if !backups.is_on => return Ok(Outcome::Done(revision)),
+            None if !backups.is_on && !is_first_decision => return Ok(Outcome::Done(revision)),
             None => {
                 backups.target.salt = Vec::new();
                 backups.target.sealed = Vec::new();

@@ -12,7 +12,7 @@ use fleet_types::{AgentId, Revision, Timestamp};
 /// Longest pause after an attempt that stored no complete backup, in milliseconds.
 const RETRY_MS: u64 = 10 * 60_000;
 
-/// The backups of the cluster. There is one such record once an operator has set a target.
+/// The backups of the cluster. The record exists once an operator has set or declined a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backups {
     /// The present target. While backups are off, the last target without its credentials.

@@ -1,12 +1,12 @@
 //! The command `setup`: leads from installed packages to a bot that answers.
 //!
 //! The steps are: create the cluster (`cluster.rs`), ask and check (`interview.rs`, `login.rs`),
-//! write the manifest (`manifest.rs`), store the secrets, and `apply`. A repeated run skips the
-//! steps that are done, so the manifest is the command's only state. Without `--replace`, a run
-//! only creates.
+//! write the manifest (`manifest.rs`), store the secrets, `apply`, and choose a target
+//! (`backups.rs`). A repeated run skips the steps that are done, so the manifest is the command's
+//! only state. Without `--replace`, a run only creates.
 
+mod backups;
 mod cluster;
-
 mod http;
 mod interview;
 mod login;
@@ -121,6 +121,9 @@ pub struct Setup {
     /// Workspace for a key of Anthropic that belongs to none
     #[arg(long, value_name = "ID")]
     workspace: Option<String>,
+    /// Target of the backups, `none` or `later` [default: ask on a lone node]
+    #[arg(long, value_name = "LOCATION")]
+    backup: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -272,6 +275,7 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
         return Err(refusal(format!("{id} is stopped: run `fleet-cluster agent start {id}`")));
     }
     let steps = next_steps(&client, &id, &Written::read(&path, &id)?).await?;
+    Box::pin(backups::choose(global, &client, args.backup.as_deref())).await?;
     eprintln!("{id} is set up. To change it, edit {shown} and run `fleet-cluster apply {shown}`");
     eprintln!("{steps}");
     Ok(ExitCode::SUCCESS)

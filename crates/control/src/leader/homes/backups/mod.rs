@@ -136,7 +136,9 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut dropped: Option<Revision> = None;
     loop {
         let now = clock::cluster_now();
-        let Some(backups) = leader.raft.read(|state| state.backups().cloned()) else {
+        let backups: Option<Backups> = leader.raft.read(|state| state.backups().cloned());
+        // No node has files for backups if the cluster has never had a target.
+        let Some(backups) = backups.filter(|it| !it.target.location.is_empty()) else {
             duty.rest(Next::Change).await;
             continue;
         };
