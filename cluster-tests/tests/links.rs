@@ -31,6 +31,7 @@ fleets:
       polling0:
         runtime: nanobot
         model: main/judge
+        network: all
         config:
           channels:
             email: {imapPort: 143, imapUseSsl: false, smtpUseTls: false, pollIntervalSeconds: 5,

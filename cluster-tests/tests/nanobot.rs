@@ -112,7 +112,8 @@ fn the_last_bot_of_the_queue_starts_first_if_a_guest_waits() -> Result<()> {
 fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
     let name = agent(1);
     assert_eq!(bots.cluster.cli_with(&["secret", "set", &name], "1000:polling1").code, 0);
-    let create = ["agent", "create", &name, "--runtime=nanobot", "--model=main/judge"];
+    let create =
+        ["agent", "create", &name, "--runtime=nanobot", "--model=main/judge", "--network=all"];
     let channel = "--channel=telegram,token=polling1,me=4711,server=http://10.87.0.254:8087";
     let tell_others = |verb| ["n2", "n3"].map(|node| bots.cluster.ok(&["node", verb, node]));
     tell_others("cordon");

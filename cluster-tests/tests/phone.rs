@@ -31,6 +31,7 @@ fleets:
       waiter:
         runtime: RUNTIME
         model: main/small
+        network: all
         stopped: true
         bot:
           persona: The café opens at nine.

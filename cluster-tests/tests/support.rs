@@ -55,7 +55,7 @@ impl Cafe {
             .replace("https://models.example.com", STAND_INS)
             .replace("knowledge: true", "knowledge: true\n          embeddings: main/vectors")
             .replace("me: 4711", &format!("me: 4711, server: {STAND_INS:?}"))
-            .replace("runtime: nanobot", &format!("runtime: {runtime}"))
+            .replace("runtime: nanobot", &format!("runtime: {runtime}\n        network: all"))
             .replace(
                 "tests:",
                 "tests:\n            - {message: A table!, calls: book, contains: Done}",

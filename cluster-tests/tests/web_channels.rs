@@ -77,6 +77,7 @@ impl Cafe {
             .replace("https://models.example.com", STAND_INS)
             .replace("bots.example.com", "bots.test")
             .replace("https://cafe.example.com", STAND_INS)
+            .replace("runtime: nanobot", "runtime: nanobot\n        network: all")
             .replace("{token", &format!("{{server: {STAND_INS:?}, token"));
         let file = self.world.cluster.shared().join("cafe.yaml");
         fs::write(&file, manifest.replace(old, new)).unwrap();

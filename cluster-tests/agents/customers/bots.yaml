@@ -1,5 +1,6 @@
 # The bots of `cargo xtask chaos --customers --guests`, which are the same for both gateways. Each
-# agent has the name of its channel, and so has the secret with its token.
+# agent has the name of its channel, and so has the secret with its token. The stand-ins have a
+# private address.
 fleets:
   shop:
     secrets: [polling, matrix, cloud]
@@ -7,6 +8,7 @@ fleets:
       polling:
         runtime: $RUNTIME
         model: main/judge
+        network: all
         bot:
           persona: &persona You are Marta, and serve the guests of a café.
           audience: everyone
@@ -17,6 +19,7 @@ fleets:
       whatsapp:
         runtime: $RUNTIME
         model: main/judge
+        network: all
         bot:
           persona: *persona
           audience: everyone
@@ -27,6 +30,7 @@ fleets:
       matrix:
         runtime: $RUNTIME
         model: main/judge
+        network: all
         bot:
           persona: *persona
           audience: everyone
@@ -37,6 +41,7 @@ fleets:
       web:
         runtime: nanobot
         model: main/judge
+        network: all
         bot:
           persona: *persona
           audience: everyone
@@ -47,6 +52,7 @@ fleets:
       cloud:
         runtime: nanobot
         model: main/judge
+        network: all
         bot:
           persona: *persona
           audience: everyone

@@ -74,7 +74,8 @@ impl Run {
             "tools": {"shop": {"route": "shop", "use": ["refund"], "confirm": ["refund"]}},
             "channels": {"telegram": {"token": "telegram", "server": STAND_INS}},
         });
-        let host = json!({"runtime": "nanobot", "model": "main/large", "bot": bot});
+        let host =
+            json!({"runtime": "nanobot", "model": "main/large", "network": "all", "bot": bot});
         let manifest = json!({"fleets": {"cafe": {"models": routes, "agents": {"host": host}}}});
         for (command, input) in [
             ("placement set --rebalance false", ""),

@@ -50,6 +50,7 @@ impl Cedar {
         // The stand-ins have a private address.
         let example = read_checkout("examples/customer.yaml")
             .replace("network: internet", "network: all")
+            .replace("runtime: openclaw", "runtime: openclaw\n        network: all")
             .replace("https://models.example.com", &format!("http://{SWITCH}:8086"))
             .replace("audience: everyone", "audience: invited")
             .replace("whatsapp: {}", r#"whatsapp: {me: "+15550111"}"#)

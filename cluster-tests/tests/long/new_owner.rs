@@ -15,6 +15,7 @@ fleets:
       bot:
         runtime: nanobot
         model: main/judge
+        network: all
         stopped: true
         bot:
           persona: We open at 9.

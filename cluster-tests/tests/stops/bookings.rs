@@ -113,7 +113,8 @@ impl Cafe {
             "main": {"api": "openai", "url": format!("{STAND_INS}/v1"), "secret": "provider"},
             "bookings": {"api": "http", "agent": SERVER, "allow": ["POST /mcp"]},
         });
-        let host = json!({"runtime": "nanobot", "model": "main/large", "bot": bot});
+        let host =
+            json!({"runtime": "nanobot", "model": "main/large", "network": "all", "bot": bot});
         let servers: Value = if has_server { json!({"bookings": server}) } else { json!({}) };
         let mut fleets = json!({"cafe": {"agents": servers}});
         if self.edition == 0 {

@@ -164,6 +164,9 @@ pub(crate) const RULES_OF_PROTECTIONS: u32 = 14;
 /// First version that stores the wish for no backups, although no target was ever set.
 pub(crate) const RULES_OF_DECLINED_BACKUPS: u32 = 14;
 
+/// First version that tells a fleet with the stated network `all` from one that states none.
+pub(crate) const RULES_OF_STATED_NETWORKS: u32 = 14;
+
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].
 pub(crate) fn needed_if(is_used: bool, rules: u32) -> u32 {

@@ -59,7 +59,7 @@ pub use network::{AddressRule, lift_network_limits, limit_network, own_addresses
 pub use port_filter::{Audience, PortFilter, PortRules};
 pub use ports::{Holder, holders, unused};
 pub use read_ahead::ReadAhead;
-pub use sandbox::{Confinement, hides_all_sockets, lacking};
+pub use sandbox::{Confinement, hides_all_sockets, lacking, landlock_version};
 pub use socket_owner::socket_owner;
 pub use swap::{MachineMemory, SwapAreas, SwapState, swappiness};
 pub use thawer::{THAW, Thawer, thaw_at_the_end};

@@ -288,7 +288,7 @@ pub(crate) fn restrict(
 }
 
 /// Returns the version of this kernel's Landlock, up to [`LANDLOCK`]; 0 if Landlock is off.
-fn landlock_version() -> usize {
+pub fn landlock_version() -> usize {
     let offers = |abi: &ABI| {
         let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
         let mut ruleset = strict.handle_access(AccessFs::from_all(*abi));

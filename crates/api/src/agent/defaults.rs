@@ -1,6 +1,6 @@
 //! Chooses the ports and the requests of an agent whose owner states none.
 
-use fleet_core::{AgentSpec, Wants};
+use fleet_core::{AgentSpec, Wants, model::Network};
 use fleet_definition::{config_merge, definition::Definition, idle::IdleMode};
 use fleet_proto::{
     convert::placement::{idle, resources},
@@ -84,8 +84,9 @@ impl Api {
 
     /// Completes the new specification of an agent that has the specification `present`.
     ///
-    /// The agent keeps its ports. It also keeps requests that are its runtime's defaults in an
-    /// earlier release, and gets the new defaults when its owner changes `idle`.
+    /// The agent keeps its ports, and the network `all` unless its fleet has another one. It also
+    /// keeps requests that are its runtime's defaults in an earlier release, and gets the new
+    /// defaults when its owner changes `idle`.
     pub(crate) fn continue_spec(
         &self,
         new: &mut v1::AgentSpec,
@@ -94,6 +95,11 @@ impl Api {
     ) {
         if new.ports == 0 {
             new.ports = present.ports.into();
+        }
+        let stays_open: bool =
+            [present.network, fleet.models.default_network()] == [Network::All; 2];
+        if stays_open && new.network == 0 && new.allowed_hosts.is_none() {
+            new.set_network(v1::agent_spec::Network::All);
         }
         let Some(runtime) = self.runtimes.get(&present.runtime) else { return };
         let mut updated = present.wants.requests;

@@ -111,7 +111,7 @@ impl Api {
         spec.limits = spec.limits.or(fleet.models.defaults.limits);
         if !states_network && spec.allowed_hosts.is_none() {
             spec.allowed_hosts = fleet.models.default_hosts().cloned();
-            spec.network = fleet.models.default_network();
+            spec.network = fleet.models.network_of_new(&spec);
         }
         if spec.priority == 0 {
             spec.priority = fleet.priority;

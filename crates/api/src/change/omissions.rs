@@ -74,6 +74,10 @@ impl Stated {
                 // An agent keeps its version unless the request states another one.
                 result.version.clone_from(&old.version);
             }
+            if result.network == 0 && old.network() == v1::agent_spec::Network::All {
+                // Both have the network `all`, which `agent_spec` leaves out.
+                result.network = old.network;
+            }
             let path = match self.guarded {
                 Guarded::Agent => "agent.spec".to_owned(),
                 _ => format!("agents.{}.spec", id.agent),

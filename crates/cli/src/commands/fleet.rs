@@ -117,7 +117,8 @@ pub struct Definition {
     /// Let failed chats neither stop a change nor fail an apply [default: false]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     trials_ignore_chats: Option<bool>,
-    /// Network of an agent that states none: all, internet or local [default: --max-network]
+    /// Network of an agent that states none: all, internet or local [default: --max-network, but at
+    /// most internet for a bot or under bounds]
     #[arg(long, value_parser = bounds::fleet_network)]
     network: Option<i32>,
     /// Allowed hosts of an agent that states neither hosts nor a network.

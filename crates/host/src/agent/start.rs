@@ -210,6 +210,20 @@ fn give_files(
     })
 }
 
+/// Refuses an agent of a fleet with bounds on a node that would leave other fleets open to it.
+fn check_confinement(is_bounded: bool, has_landlock: bool, separates: bool) -> Result<(), Refusal> {
+    let lack: &str = match (has_landlock, separates) {
+        (false, _) if is_bounded => "Landlock",
+        (_, false) if is_bounded => "the separation of fleets",
+        _ => return Ok(()),
+    };
+    let why = format!(
+        "its fleet has bounds, and this node lacks {lack}: mend the node as `fleet-cluster doctor` \
+         says there, or drain it"
+    );
+    Err(Refusal::new(Fault::Node, why))
+}
+
 /// Prepares a HOME that has arrived, and returns the launch of the agent or of its setup.
 fn prepare(
     node: &NodeState,
@@ -219,6 +233,8 @@ fn prepare(
     repair: bool,
     crashes: usize,
 ) -> Result<(Prepared, Option<SetupRun>), Refusal> {
+    let has_landlock: bool = fleet_process::landlock_version() > 0;
+    check_confinement(assignment.is_bounded, has_landlock, node.separation.is_ok())?;
     RestNote::remove(Path::new(&home(id)), assignment.uid).map_err(|error| {
         Refusal::new(Fault::Node, format!("cannot remove the note of its rest: {error}"))
     })?;
@@ -401,5 +417,18 @@ fn check_ports(assignment: &Assignment) -> Result<(), Refusal> {
             Err(Refusal { why: holder.to_string(), fault: Fault::Node, ports_taken: Some(block) })
         }
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fleet_with_bounds_needs_landlock_and_separation() {
+        let lack = |has_landlock, separates| check_confinement(true, has_landlock, separates).err();
+        assert!(lack(false, true).unwrap().why.contains("lacks Landlock"));
+        assert!(lack(true, false).unwrap().why.contains("lacks the separation"));
+        assert!(lack(true, true).is_none() && check_confinement(false, false, false).is_ok());
     }
 }

@@ -170,7 +170,11 @@ pub fn warn_of_lost_limits(
         }
         return;
     }
-    let new: &str = chosen.map_or("all", |it| NetworkEntry(it.0).name());
+    let is_exposed: bool = stated.bot.is_some() || fleet.bounds.is_some();
+    let new: &str = match chosen.map_or("all", |it| NetworkEntry(it.0).name()) {
+        "all" if is_exposed && stated.network == 0 && fleet.network == 0 => "internet",
+        name => name,
+    };
     let old: &str = network_name(present.network());
     if matches!(old, "internet" | "local") && old != new && new != "local" {
         note(format!("warning: agent {agent} is to get the network {new} in place of {old}"));

@@ -207,7 +207,7 @@ pub fn fleet_definition(
         calls_per_minute: spec.models.quota.calls_per_minute,
         prices: super::usage::prices(&spec.models.prices),
         bounds: spec.models.bounds.as_ref().map(bounds::show),
-        network: models::network(spec.models.defaults.network),
+        network: bounds::default_network(&spec.models.defaults),
         allowed_hosts: spec.models.defaults.allowed_hosts.as_ref().map(allowed_hosts::show),
         limits: bounds::default_limits(spec.models.defaults.limits),
         chat_repeats: v1::ChatRepeats::from(spec.models.repeats_chats).into(),

@@ -72,7 +72,7 @@ pub fn used(state: &State, fleet: &Fleet) -> Option<v1::FleetBounds> {
 /// Returns a specification of an agent in a form that keeps its network when it is sent back.
 pub(super) fn spec_of(state: &State, agent: &Agent, spec: &AgentSpec) -> v1::AgentSpec {
     let mut shown: v1::AgentSpec = api::agent_spec(spec);
-    let has_default = |fleet: &Fleet| fleet.models.default_network() != Network::All;
+    let has_default = |fleet: &Fleet| fleet.models.network_of_new(spec) != Network::All;
     if spec.network == Network::All && state.fleets().get(&agent.id.fleet).is_some_and(has_default)
     {
         shown.set_network(v1::agent_spec::Network::All);
@@ -107,6 +107,11 @@ pub fn parse(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
     })
 }
 
+/// Returns the network that a fleet states for its agents.
+pub(super) fn default_network(defaults: &AgentDefaults) -> i32 {
+    if defaults.states_all { v1::Network::All.into() } else { models::network(defaults.network) }
+}
+
 pub(super) fn parse_defaults(fleet: &v1::Fleet) -> Result<AgentDefaults, Status> {
     let limits: ResourceLimits = api::limits(fleet.limits.map(Into::into));
     limits.check().map_err(|wrong| {
@@ -116,6 +121,7 @@ pub(super) fn parse_defaults(fleet: &v1::Fleet) -> Result<AgentDefaults, Status>
     let hosts = fleet.allowed_hosts.as_ref();
     Ok(AgentDefaults {
         network: allowed_hosts::parse_network("fleet", fleet.network, hosts)?,
+        states_all: fleet.network() == v1::Network::All,
         allowed_hosts: allowed_hosts::parse("fleet", hosts)?,
         limits,
     })

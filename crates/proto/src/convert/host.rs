@@ -57,6 +57,7 @@ pub fn assignment(
         may_delegate: false,
         last_erasure: 0,
         last_protection: 0,
+        is_bounded: false,
         tcp_routes: Default::default(),
         is_separated: false,
         swap_beside_limit: None,

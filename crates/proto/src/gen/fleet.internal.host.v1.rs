@@ -328,6 +328,9 @@ pub struct Assignment {
     /// Like `last_erasure`, for blocks, opt-outs and ended links.
     #[prost(fixed64, tag = "1577")]
     pub last_protection: u64,
+    /// True if the agent's fleet has bounds. The agent then starts only on a node that confines it.
+    #[prost(bool, tag = "1578")]
+    pub is_bounded: bool,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";

@@ -4272,6 +4272,9 @@ pub struct AgentDefaults {
     /// The network, as in AgentSpec.network.
     #[prost(uint32, tag = "1")]
     pub network: u32,
+    /// True if the fleet states the network `all`. Since rules 14.
+    #[prost(bool, tag = "827")]
+    pub states_all: bool,
     /// Hosts that the proxy may reach; absent for no list.
     #[prost(message, optional, tag = "820")]
     pub allowed_hosts: ::core::option::Option<HostList>,

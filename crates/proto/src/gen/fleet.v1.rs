@@ -1173,7 +1173,8 @@ pub struct Fleet {
     /// routes, `prices` and the budgets. An update removes the bounds only if its mask names `bounds`.
     #[prost(message, optional, tag = "450")]
     pub bounds: ::core::option::Option<FleetBounds>,
-    /// Network of an agent without own `network`. Default: the widest that `bounds` allows.
+    /// Network of an agent without own `network`. Default: NETWORK_ALL, but at most
+    /// NETWORK_INTERNET for a new bot and for each new agent under `bounds`.
     #[prost(enumeration = "Network", tag = "451")]
     pub network: i32,
     /// Hosts of an agent that states neither `network` nor `allowed_hosts`. With a list, `network`
@@ -5960,6 +5961,7 @@ pub struct AgentSpec {
     #[prost(uint32, tag = "323")]
     pub calls_per_minute: u32,
     /// Addresses that the agent may connect to. A change restarts the agent.
+    /// Default: see `Fleet.network`.
     #[prost(enumeration = "agent_spec::Network", tag = "202")]
     pub network: i32,
     /// Hosts that the agent may reach beside its routes and channels. With a list, `network` must be

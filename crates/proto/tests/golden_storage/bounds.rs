@@ -47,7 +47,12 @@ pub fn operations() -> Vec<Op> {
         allowed_hosts: None,
         waiting_tasks: 6,
     };
-    let defaults = AgentDefaults { network, allowed_hosts: None, limits: super::spec().limits };
+    let defaults = AgentDefaults {
+        network,
+        states_all: false,
+        allowed_hosts: None,
+        limits: super::spec().limits,
+    };
     let of_fleets = super::operations().into_iter().filter_map(|mut operation| {
         match &mut operation {
             Op::CreateFleet(create) => create.models.bounds = Some(bounds.clone()),

@@ -1,4 +1,4 @@
-//! Examples of the records and commands that keep a restore from undoing a protection.
+//! Examples of the records and commands that protect guests and private networks.
 
 use fleet_core::{
     Operation as Op, Record,
@@ -19,10 +19,21 @@ pub fn records() -> [Record; 2] {
     ]
 }
 
-pub fn operations() -> [Op; 2] {
+fn open_fleet() -> Op {
+    let create = super::operations().into_iter().find_map(|it| match it {
+        Op::CreateFleet(create) => Some(create),
+        _ => None,
+    });
+    let mut create = create.unwrap();
+    create.models.defaults.states_all = true;
+    Op::CreateFleet(create)
+}
+
+pub fn operations() -> [Op; 3] {
     let (fleet, protection) = (super::agent().fleet, protection(ProtectionKind::Block));
     [
         Op::RecordProtection(RecordProtection { fleet, protection, is_lifted: true }),
         Op::ConfirmGrant(ConfirmGrant { name: super::team::grant().name }),
+        open_fleet(),
     ]
 }

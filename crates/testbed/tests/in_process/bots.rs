@@ -119,6 +119,23 @@ fn in_workspace(assignment: &Assignment, path: &str) -> String {
 }
 
 #[test]
+fn a_new_bot_reaches_private_addresses_only_if_it_or_its_fleet_states_that() {
+    use v1::agent_spec::Network;
+    run(async |bed| {
+        let first = start(bed).await;
+        assert_eq!(first.spec.as_ref().unwrap().network(), Network::Internet);
+        assert!(!first.is_bounded && !plan(bed, MANIFEST).await.unwrap().has_changes);
+        apply(bed, &MANIFEST.replace("#agent", "network: all")).await.unwrap();
+        assert_eq!(bed.get_agent("f/a").await.spec.unwrap().network(), Network::All);
+        // This is also the manifest of a bot from an earlier release.
+        assert!(!plan(bed, MANIFEST).await.unwrap().has_changes);
+        let second = MANIFEST.replace("      a:", "      b:").replace("#fleet", "network: all");
+        apply(bed, &second.replace(TELEGRAM, "web: {}")).await.unwrap();
+        assert_eq!(bed.get_agent("f/b").await.spec.unwrap().network(), Network::Unspecified);
+    });
+}
+
+#[test]
 fn a_host_gets_texts_as_typed_and_a_secret_that_is_named_once() {
     run(async |bed| {
         let order = start(bed).await;

@@ -140,6 +140,39 @@ fn agents_get_the_defaults_and_a_plan_knows_the_bounds_of_its_manifest() {
 }
 
 #[test]
+fn only_a_statement_opens_the_private_network_to_a_new_agent_under_bounds() {
+    run(async |bed| {
+        let network_of = async |name: &str| bed.get_agent(name).await.spec.unwrap().network();
+        bed.create_fleet("f").await;
+        bed.create_agent("f/earlier").await;
+        let bounds = Some(FleetBounds { agents: 9, ..Default::default() });
+        let mut fleet = Fleet { name: "fleets/f".into(), bounds, ..Fleet::default() };
+        let mut changes = ChangeServiceClient::new(bed.admin());
+        changes.update_fleet(update(fleet.clone())).await.unwrap();
+        bed.create_agent("f/new").await;
+        assert_eq!(network_of("f/new").await, agent_spec::Network::Internet);
+        assert!(bed.node(bed.wait_ready("f/new").await).assignment("f/new").is_bounded);
+        let open = agent_request("f/open", |spec| spec.set_network(agent_spec::Network::All));
+        bed.agents().create_agent(open).await.unwrap();
+        assert_eq!(network_of("f/open").await, agent_spec::Network::All);
+
+        // A client of the last release sends such an agent back without its network.
+        let mut agent = bed.get_agent("f/earlier").await;
+        let spec = agent.spec.as_mut().unwrap();
+        spec.network = 0;
+        spec.labels.insert("edited".into(), "yes".into());
+        let request = v1::UpdateAgentRequest { agent: Some(agent), ..Default::default() };
+        changes.update_agent(request).await.unwrap();
+        assert_eq!(network_of("f/earlier").await, agent_spec::Network::All);
+
+        fleet.set_network(Network::All);
+        changes.update_fleet(update(fleet)).await.unwrap();
+        bed.create_agent("f/later").await;
+        assert_eq!(network_of("f/later").await, agent_spec::Network::Unspecified);
+    });
+}
+
+#[test]
 fn an_agent_keeps_its_network_and_limits_when_its_fleet_gets_defaults() {
     run(async |bed| {
         bed.create_fleet("f").await;

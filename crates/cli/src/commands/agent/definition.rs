@@ -73,7 +73,8 @@ pub struct Definition {
     #[command(flatten)]
     pub quota: crate::commands::budgets::QuotaOptions,
     /// Addresses that the agent may connect to: all, internet (no private ones) or local (only the
-    /// routes of its fleet) [default: the fleet's network]
+    /// routes of its fleet) [default: the fleet's network; for a bot or under bounds at most
+    /// internet]
     #[arg(long, value_parser = models::network)]
     pub network: Option<i32>,
     /// The allowed hosts.

@@ -73,6 +73,8 @@ impl Summed {
 pub struct AgentDefaults {
     /// Addresses that an agent may connect to; [`Network::All`] for the widest that is allowed.
     pub network: Network,
+    /// True if the fleet states the network `all`, so that its bots get that network, too.
+    pub states_all: bool,
     /// Hosts that an agent may reach. With a list, `network` is local.
     pub allowed_hosts: Option<HostList>,
     /// Limits of an agent. A limit of 0 leaves the choice to the runtime.
@@ -95,7 +97,19 @@ impl Network {
 }
 
 impl Models {
-    /// Returns the network of an agent that states none.
+    /// Returns the network of a new agent that states none.
+    ///
+    /// Strangers can mislead a bot, and bounds mean that the fleet is somebody else's. So these
+    /// agents reach private addresses only if somebody has stated that.
+    pub fn network_of_new(&self, spec: &AgentSpec) -> Network {
+        let is_exposed: bool = spec.bot.is_some() || self.bounds.is_some();
+        match self.default_network() {
+            Network::All if is_exposed && !self.defaults.states_all => Network::Internet,
+            network => network,
+        }
+    }
+
+    /// Returns the fleet's network, or else the widest that its bounds allow.
     pub fn default_network(&self) -> Network {
         match (self.defaults.network, &self.bounds) {
             (Network::All, Some(bounds)) => bounds.network,

@@ -6,7 +6,7 @@ use fleet_types::{AgentId, FleetName, RouteName, SecretName};
 
 use crate::{
     model::{AgentDefaults, AgentSpec, Bounds, Prices, Quota, RouteOptions},
-    rules::{RULES_OF_SETTINGS_AS_KEYS, needed_if},
+    rules::{RULES_OF_SETTINGS_AS_KEYS, RULES_OF_STATED_NETWORKS, needed_if},
 };
 
 /// The format of the calls to a provider.
@@ -94,6 +94,7 @@ impl Models {
     pub fn min_rules(&self) -> u32 {
         let skips_fallbacks = self.routes.values().any(|it| it.options.refusals_skip_fallbacks);
         needed_if(self.trials_ignore_chats || skips_fallbacks, RULES_OF_SETTINGS_AS_KEYS)
+            .max(needed_if(self.defaults.states_all, RULES_OF_STATED_NETWORKS))
     }
 
     /// Returns the routes that lead to any server of HTTP or TCP, and to no model.

@@ -305,9 +305,10 @@ impl Parts for FleetSpec {
         chooser.field("fleet.priority", priority, &other.priority);
         chooser.field("fleet.bounds", bounds, &other.models.bounds);
         let theirs = &other.models.defaults;
-        let mut reach = (defaults.network, defaults.allowed_hosts.take());
-        chooser.field("fleet.network", &mut reach, &(theirs.network, theirs.allowed_hosts.clone()));
-        (defaults.network, defaults.allowed_hosts) = reach;
+        let mut reach = (defaults.network, defaults.states_all, defaults.allowed_hosts.take());
+        let their_reach = (theirs.network, theirs.states_all, theirs.allowed_hosts.clone());
+        chooser.field("fleet.network", &mut reach, &their_reach);
+        (defaults.network, defaults.states_all, defaults.allowed_hosts) = reach;
         chooser.field("fleet.limits", &mut defaults.limits, &other.models.defaults.limits);
         chooser.map("fleet.models", routes, &other.models.routes);
         chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);

@@ -46,15 +46,18 @@ pub(super) fn get_hosts(list: Option<wire::HostList>) -> Result<Option<HostList>
 pub(super) fn put_defaults(defaults: &AgentDefaults) -> Option<wire::AgentDefaults> {
     (*defaults != AgentDefaults::default()).then(|| wire::AgentDefaults {
         network: put_network(defaults.network),
+        states_all: defaults.states_all,
         allowed_hosts: defaults.allowed_hosts.as_ref().map(put_hosts),
         limits: Some(put_limits(defaults.limits)),
     })
 }
 
 pub(super) fn get_defaults(defaults: Option<wire::AgentDefaults>) -> Result<AgentDefaults> {
-    let wire::AgentDefaults { network, allowed_hosts, limits } = defaults.unwrap_or_default();
+    let wire::AgentDefaults { network, states_all, allowed_hosts, limits } =
+        defaults.unwrap_or_default();
     Ok(AgentDefaults {
         network: get_network(network)?,
+        states_all,
         allowed_hosts: get_hosts(allowed_hosts)?,
         limits: get_limits(limits),
     })

@@ -136,6 +136,10 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
         agent["config"]["fleet-cluster"]["model"]["images"] = (*images).into();
     }
     if let Some((chat, audience)) = &answers.chat {
+        if chat.settings["server"].is_string() {
+            // A server of one's own usually has a private address.
+            agent["network"] = "all".into();
+        }
         let mut channel = chat.settings.clone();
         if let Audience::Me(id) = audience {
             channel["me"] = id.as_str().into();

@@ -382,6 +382,7 @@ impl Session {
             may_delegate,
             last_erasure: state.last_erasure(&agent.id),
             last_protection: state.last_protection(&agent.id),
+            is_bounded: fleet.bounds().is_some(),
             tcp_routes: fleet_proto::convert::models::tcp_routes(&fleet.models),
             is_separated: true,
             parked_retry_ms: state.retries_parked().then_some(self.leader.timers.parked_retry_ms),
