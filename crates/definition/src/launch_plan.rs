@@ -711,6 +711,7 @@ mod tests {
         assert_eq!(json["gateway"]["bind"], "loopback");
         assert_eq!(json["gateway"]["auth"]["token"], "secret");
         assert_eq!(json["logging"]["file"], "/h/logs/openclaw.log");
+        assert_eq!(json["logging"]["maxFileBytes"], 5_000_000);
         assert_eq!(json["logging"]["level"], "debug", "the overlay wins over defaults");
         assert_eq!(json["logging"]["consoleStyle"], "json");
         assert_eq!(json["hooks"]["enabled"], true);
