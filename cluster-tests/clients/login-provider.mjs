@@ -11,6 +11,7 @@ const { default: Provider } = await import(`${modules}/oidc-provider/lib/index.j
 const PEOPLE = {
   maria: { email: "Maria@cedar.test", email_verified: true, groups: ["staff"] },
   ben: { email: "ben@cedar.test", email_verified: true, groups: "staff" },
+  cleo: { email: "maria@cedar.test", email_verified: true },
   unverified: { email: "maria@cedar.test", email_verified: false },
   stranger: { email: "eve@birch.test", email_verified: true, groups: ["Staff"] },
 };
@@ -22,9 +23,13 @@ const provider = new Provider("https://10.87.0.254:9443", {
   features: { devInteractions: { enabled: false } },
   pkce: { required: () => true },
   // Providers differ: Maria's claims are only in the ID token, and Ben's only in the user info.
+  // Cleo's ID token lacks groups, and the call for her user info fails.
   findAccount: (_, sub) => ({
     accountId: sub,
-    claims: (use) => ({ sub, ...use !== { maria: "userinfo", ben: "id_token" }[sub] && PEOPLE[sub] }),
+    claims: (use) => {
+      if (sub === "cleo" && use === "userinfo") throw new Error("the user info is down");
+      return { sub, ...use !== { maria: "userinfo", ben: "id_token" }[sub] && PEOPLE[sub] };
+    },
   }),
 });
 

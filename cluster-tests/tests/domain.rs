@@ -173,6 +173,7 @@ fn only_named_people_log_in(world: &World) {
     world.await_text("maria", 3, "/data/visitor/", r#""name":"crew""#);
     assert_eq!(world.log_in("maria", 1, ""), "303");
     world.await_text("maria", 3, "/data/visitor/", r#""name":"maria""#);
+    assert_eq!(world.log_in("cleo", 1, ""), "303", "the ID token has what the grant needs");
 }
 
 fn the_provider_says_what_it_refuses(world: &World) {

@@ -156,9 +156,21 @@ async fn redeem(
     if (email.is_none() || groups.is_none()) && client.user_info_url().is_some() {
         let ask =
             client.user_info(tokens.access_token().clone(), Some(claims.subject().clone()))?;
-        let info: UserInfoClaims<Further, CoreGenderClaim> = ask.request_async(&fetcher).await?;
-        email = email.or(info.email().filter(|_| info.email_verified() == Some(true)).cloned());
-        groups = groups.or(info.additional_claims().groups(&provider.groups_claim));
+        let info: Result<UserInfoClaims<Further, CoreGenderClaim>, _> =
+            ask.request_async(&fetcher).await;
+        match info {
+            Ok(info) => {
+                let verified = info.email().filter(|_| info.email_verified() == Some(true));
+                email = email.or(verified.cloned());
+                groups = groups.or(info.additional_claims().groups(&provider.groups_claim));
+            }
+            // The ID token may have all that the person's grant needs.
+            Err(error) if email.is_some() || groups.is_some() => {
+                let why: String = one_line(&error.to_string(), QUOTED_CHARS_MAX);
+                tracing::warn!(why, "a login goes on without the provider's user info");
+            }
+            Err(error) => return Err(error.into()),
+        }
     }
     Ok(Person {
         subject: claims.subject().as_str().into(),
