@@ -87,7 +87,7 @@ def send(method: str, body: Any) -> Any:
     response = case.call(base_url=os.environ["API"], session=session, timeout=120)
     statuses[response.status_code] += 1
     case.validate_response(response, checks=CHECKS)
-    answer = response.json()
+    answer = {} if (method, response.status_code) == ("ExportFleet", 200) else response.json()
     # A panic of the server would show as a broken call, with 503.
     if response.status_code >= 500 and answer["error"]["code"] not in ("WAIT_TIMED_OUT", "AGENT_AWAY"):
         failures.append(f"{method} {body}: {response.status_code} {answer}")

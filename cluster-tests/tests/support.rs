@@ -149,6 +149,7 @@ impl Cafe {
         assert!(log.contains(r#""tool":"book","guest":"#) && !log.contains("telegram:1"));
         cluster.point_at(&Vec::from_iter((1..=3).filter(|it| *it != lost)));
         cluster.power_off(lost);
+        knowledge::export_without_the_node(self);
         self.reads("1: Booked: 2 seats at 19:00\n");
     }
 

@@ -9,7 +9,7 @@ use cluster_tests::{
 use super::{BOT, Cafe, see, upload};
 use crate::{
     model_libraries::installed,
-    overview::{Running, curl},
+    overview::{Running, at_switch, curl},
 };
 
 /// Goods of a shop, each with a question that has none of its words. The pairs are model-labelled.
@@ -64,6 +64,21 @@ pub fn read_a_pdf(cafe: &Cafe) {
     assert!(added.to_string().contains("Product: Tea | Price: 3"), "{added}");
     assert!(!added.to_string().to_lowercase().contains("poppler"), "{added}");
     cafe.ok("knowledge remove cafe/host prices.pdf", "");
+}
+
+/// Exports the fleet while the bot's node is down. The export waits for the bot's next node.
+pub fn export_without_the_node(cafe: &Cafe) {
+    let file: String = cafe.world.file("cafe.tar.gz");
+    cafe.ok(&format!("fleet export cafe {file} --connect-timeout=60"), "");
+    let read =
+        |names: &str| at_switch(&cafe.world.cluster, &["tar", "-xOf", &file, "--wildcards", names]);
+    let rows: String = read("cafe/agents/host/knowledge-0*.csv");
+    assert_eq!(rows.matches("Product: Item ").count(), 50_000);
+    assert!(rows.contains("Product: Item 49999 | Price: 49999.25"));
+    assert!(read("*/knowledge-files.json").contains("prices.csv"));
+    assert!(read("*/conversations-0001.csv").contains("telegram:"));
+    assert!(read("*/usage-0001.json").contains("fleets/cafe/agents/host"));
+    assert!(!read("*").contains("-of-the-test"), "the archive has a secret");
 }
 
 pub fn outlast_faults_of_the_model(cafe: &Cafe, phone: &mut Browser) {

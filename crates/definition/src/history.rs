@@ -129,6 +129,9 @@ pub enum Request {
         request_id: String,
     },
     ListKnowledge,
+    ExportKnowledge {
+        cursor: String,
+    },
     DeleteKnowledge {
         file: String,
     },
@@ -196,6 +199,7 @@ impl Request {
                 | Self::Count { .. }
                 | Self::File { .. }
                 | Self::ListKnowledge
+                | Self::ExportKnowledge { .. }
                 | Self::SearchKnowledge { .. }
         )
     }
@@ -206,6 +210,7 @@ impl Request {
             self,
             Self::PutKnowledge { .. }
                 | Self::ListKnowledge
+                | Self::ExportKnowledge { .. }
                 | Self::DeleteKnowledge { .. }
                 | Self::SearchKnowledge { .. }
                 | Self::ListUnembedded { .. }

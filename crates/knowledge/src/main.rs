@@ -35,6 +35,11 @@ use self::{
 
 /// Number of the passages that an upload shows.
 const PREVIEW_PASSAGES: usize = 5;
+/// Most passages in a page of an export.
+const PAGE_PASSAGES: usize = 4_000;
+/// Size of the texts at which such a page ends, in bytes. A reply may have 3 MiB, and JSON can make
+/// a text six times as long.
+const PAGE_BYTES: usize = 400_000;
 
 #[derive(Deserialize)]
 #[serde(tag = "op")]
@@ -43,6 +48,8 @@ enum Request {
     Put(Part),
     #[serde(rename = "list_knowledge")]
     List,
+    #[serde(rename = "export_knowledge")]
+    Export { cursor: String },
     #[serde(rename = "delete_knowledge")]
     Delete { file: String },
     #[serde(rename = "search_knowledge")]
@@ -81,6 +88,23 @@ fn put(store: &Store, part: &Part) -> Result<Value> {
     Ok(json!({"files": files, "coverage": vectors::coverage(&database, None)?}))
 }
 
+/// Returns one page of all passages. The cursor is the id of the page's first passage.
+fn export(store: &Store, cursor: &str) -> Result<Value> {
+    let Ok(first) = (if cursor.is_empty() { "0" } else { cursor }).parse::<i64>() else {
+        return Ok(json!({"error": "bad_cursor"}));
+    };
+    let found = store::passages(&store.open()?, "passages.id >= ?", [first], PAGE_PASSAGES + 1)?;
+    let mut bytes: usize = 0;
+    let fitting = found.iter().take(PAGE_PASSAGES).take_while(|it| {
+        let has_room: bool = bytes < PAGE_BYTES;
+        bytes += it.bytes();
+        has_room
+    });
+    let (page, rest) = found.split_at(fitting.count());
+    let next: String = rest.first().map(|it| it.id.to_string()).unwrap_or_default();
+    Ok(json!({"passages": page, "next": next}))
+}
+
 fn answer() -> Result<Value> {
     let store = Store::of(Path::new(&env::var("HOME")?));
     let mut reply: Value = match serde_json::from_str(&io::read_to_string(io::stdin())?)? {
@@ -90,6 +114,7 @@ fn answer() -> Result<Value> {
             let coverage = vectors::coverage(&database, None)?;
             json!({"files": store::files(&database)?, "coverage": coverage})
         }
+        Request::Export { cursor } => export(&store, &cursor)?,
         Request::Delete { file } => {
             let erased = store.delete(&file)?;
             json!({"erased": erased, "coverage": vectors::coverage(&store.open()?, None)?})

@@ -135,6 +135,34 @@ fn a_query_is_only_words_in_any_script() {
 }
 
 #[test]
+fn an_export_has_each_passage_once_in_pages_that_fit_a_reply() {
+    let home = Home::new();
+    let rows = |count: usize, name: &str| -> String {
+        (0..count)
+            .fold("Product;Price\n".into(), |all: String, it| all + &format!("{name} {it};3\n"))
+    };
+    // The first file fills a page by the number of its rows, and the second by their size.
+    home.put("short.csv", rows(4_100, "Tea").as_bytes());
+    home.put("long.csv", rows(500, &"Cake ".repeat(200)).as_bytes());
+    let mut sizes: Vec<usize> = Vec::new();
+    let mut places = std::collections::BTreeSet::new();
+    let mut cursor: Value = json!("");
+    while sizes.is_empty() || cursor != "" {
+        let mut page = home.ask(&json!({"op": "export_knowledge", "cursor": cursor}));
+        let passages = page["passages"].as_array().unwrap();
+        sizes.push(passages.len());
+        places.extend(passages.iter().map(Value::to_string));
+        cursor = page["next"].take();
+    }
+    assert_eq!(
+        (sizes.len(), sizes.iter().sum::<usize>(), places.len()),
+        (3, 4_600, 4_600),
+        "{sizes:?}"
+    );
+    assert_eq!(home.ask(&json!({"op": "export_knowledge", "cursor": "x"}))["error"], "bad_cursor");
+}
+
+#[test]
 fn the_first_format_keeps_opening() {
     let home = Home::new();
     fs::write(home.0.path().join(".fleet-knowledge.sqlite"), sample("format-1.sqlite")).unwrap();

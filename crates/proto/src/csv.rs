@@ -3,7 +3,7 @@
 use fleet_types::letters::steers_terminal;
 
 use crate::v1::{
-    ConversationMessage, Transcript,
+    ConversationMessage, KnowledgePassage, Transcript,
     conversation_message::{Author, Undelivered},
 };
 
@@ -100,6 +100,12 @@ pub fn transcripts(all: &[Transcript], bytes_max: usize) -> Option<String> {
     Some(rows)
 }
 
+/// Returns a header, and a row for each passage of a bot's knowledge.
+pub fn passages(all: &[KnowledgePassage]) -> String {
+    let rows = all.iter().map(|it| [&*it.file, &it.place, &it.text].map(prose_field).join(","));
+    rows.fold("file,place,text\n".into(), |csv: String, row| csv + &row + "\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,6 +120,13 @@ mod tests {
             assert_eq!(text_field(name), format!("\"{name}\""));
         }
         assert_eq!(text_field("a\";=1"), "\"a\"\";'=1\"");
+    }
+
+    #[test]
+    fn the_name_of_a_file_stays_text() {
+        let passage =
+            KnowledgePassage { file: "=a.csv".into(), place: "row 2".into(), text: "-1".into() };
+        assert_eq!(passages(&[passage]), "file,place,text\n\"'=a.csv\",\"row 2\",\"'-1\"\n");
     }
 
     #[test]

@@ -5,9 +5,12 @@
 //!
 //! - `admission.rs` limits the memory and the processor time that these calls take from the leader.
 //! - `claims.rs` orders the applies of a fleet, and `waits.rs` asks for the verdicts.
+//! - `fleet_export.rs` collects all data of a fleet in an `archive.rs`.
 
 mod admission;
+mod archive;
 mod claims;
+mod fleet_export;
 mod waits;
 
 use std::{
@@ -31,8 +34,8 @@ use fleet_proto::{
     resource,
     v1::{
         ApplyManifestRequest, ApplyManifestResponse, ClaimFleetsRequest, ClaimFleetsResponse,
-        ExportManifestRequest, ExportManifestResponse, ManifestFile, Member, PlanManifestRequest,
-        PlanManifestResponse, manifest_service_server::ManifestService,
+        ExportFleetRequest, ExportManifestRequest, ExportManifestResponse, ManifestFile, Member,
+        PlanManifestRequest, PlanManifestResponse, manifest_service_server::ManifestService,
     },
 };
 use fleet_text::Text;
@@ -175,8 +178,9 @@ impl Manifests {
         Self { api, admission: Arc::default() }
     }
 
-    /// Admits a call, and gives it a client that has exactly the rights of its caller.
-    fn admit(&self, request: &Request<impl Message>) -> Result<Call, Status> {
+    /// Admits a call, and gives it a client that has exactly the rights of its caller. A step
+    /// that no node can serve is repeated for `patience`.
+    fn admit(&self, request: &Request<impl Message>, patience: Duration) -> Result<Call, Status> {
         let caller = Caller::of(request)?;
         let header = request.metadata().get("authorization").and_then(|it| it.to_str().ok());
         let token: Option<GrantToken> = header.and_then(|it| it.split_once(' ')?.1.parse().ok());
@@ -193,7 +197,7 @@ impl Manifests {
             let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
             voters.map(|node| voter(node.id, &node.address)).collect()
         });
-        let client = Relay::new(&self.api.identity, &voters)?.client(sender, STEP_TIMEOUT);
+        let client = Relay::new(&self.api.identity, &voters)?.client(sender, patience);
         Ok(Call { client, share, notes: Arc::default() })
     }
 }
@@ -204,7 +208,7 @@ impl ManifestService for Manifests {
         &self,
         request: Request<PlanManifestRequest>,
     ) -> Result<Response<PlanManifestResponse>, Status> {
-        let mut call = self.admit(&request)?;
+        let mut call = self.admit(&request, STEP_TIMEOUT)?;
         let PlanManifestRequest {
             manifest,
             files,
@@ -241,7 +245,7 @@ impl ManifestService for Manifests {
         &self,
         request: Request<ApplyManifestRequest>,
     ) -> Result<Response<ApplyManifestResponse>, Status> {
-        let mut call = self.admit(&request)?;
+        let mut call = self.admit(&request, STEP_TIMEOUT)?;
         let request = request.into_inner();
         let timeout = parse_seconds("timeout", request.timeout, TIMEOUT_S_MAX)?;
         let rollout = Rollout {
@@ -290,11 +294,22 @@ impl ManifestService for Manifests {
         self.api.claim(&caller, request.into_inner()).await.map(Response::new)
     }
 
+    type ExportFleetStream = fleet_export::Parts;
+
+    async fn export_fleet(
+        &self,
+        request: Request<ExportFleetRequest>,
+    ) -> Result<Response<fleet_export::Parts>, Status> {
+        let fleet = resource::parse_fleet("name", &request.get_ref().name)?;
+        let call = self.admit(&request, fleet_export::PATIENCE)?;
+        self.begin_export(call, fleet).await.map(Response::new)
+    }
+
     async fn export_manifest(
         &self,
         request: Request<ExportManifestRequest>,
     ) -> Result<Response<ExportManifestResponse>, Status> {
-        let call = self.admit(&request)?;
+        let call = self.admit(&request, STEP_TIMEOUT)?;
         let ExportManifestRequest { names, in_force, as_json } = request.into_inner();
         if names.len() > NAMES_MAX {
             let why = format!("name at most {NAMES_MAX} fleets, or none for all");

@@ -41,7 +41,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Approvals", "approve decline"),
         ],
         "fleet" => &[
-            ("Inspect", "list get summary"),
+            ("Inspect", "list get summary export"),
             ("Run", "restart suspend resume"),
             ("Define", "create copy update delete"),
         ],

@@ -1,18 +1,21 @@
 //! The `fleet` commands of an operator who hosts bots.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use fleet_client::Client;
 use fleet_proto::v1::{
     self, FleetSummary, TokenCounts, hosting_service_client::HostingServiceClient,
-    wait_for_agents_request::Goal,
+    manifest_service_client::ManifestServiceClient, wait_for_agents_request::Goal,
 };
 use fleet_types::Money;
+use futures::TryStreamExt;
 
 use crate::{
     args::{Global, Wait, pair, unique},
     client::{call, request_id},
-    commands::agent::awaited::wait_all,
+    commands::agent::{awaited::wait_all, download},
     output::{self, columns, last, print, short},
 };
 
@@ -47,6 +50,21 @@ pub enum Hosting {
         /// Waiting for the result.
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Write the manifest, usage, conversations and knowledge of a fleet to one archive
+    ///
+    /// The archive has no values of secrets. The command wakes no agent, and also works for a
+    /// suspended fleet. It writes no file unless it can read every part.
+    ///
+    /// Example: `fleet-cluster fleet export cedar cedar.tar.gz`
+    Export {
+        /// Name of the fleet
+        name: String,
+        /// The new archive, a tar with gzip; - for standard output
+        file: PathBuf,
+        /// Replace the file if it exists
+        #[arg(long)]
+        force: bool,
     },
     /// Show the state of each fleet, and its cost in this month and the last
     Summary {
@@ -145,6 +163,14 @@ async fn wait_for_agents(client: &Client, parent: String, goal: Goal, wait: Wait
 pub async fn run(global: &Global, client: &Client, command: Hosting) -> Result<()> {
     match command {
         Hosting::Copy(args) => copy(global, client, args).await,
+        Hosting::Export { name, file, force } => {
+            let request = v1::ExportFleetRequest { name: format!("fleets/{name}") };
+            let open = async {
+                let parts = call!(client, ManifestServiceClient::export_fleet, request).await?;
+                Ok(parts.map_ok(|part| part.data))
+            };
+            download(&format!("the export of fleet {name}"), &file, force, Box::pin(open)).await
+        }
         Hosting::Summary { name } => summary(global, client, name).await,
         Hosting::Suspend { name, message, wait } => {
             let request = v1::SuspendFleetRequest {

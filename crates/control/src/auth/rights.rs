@@ -102,6 +102,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ConversationService/GetConversationFile", OWN, Named),
     ("BotService/PutKnowledge", OWN, Named),
     ("BotService/ListKnowledge", OWN, Named),
+    ("BotService/ExportKnowledge", OWN, Named),
     ("BotService/DeleteKnowledge", OWN, Named),
     ("BotService/SearchKnowledge", OWN, Named),
     ("BotService/EmbedKnowledge", OWN, Named),
@@ -139,6 +140,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("ManifestService/PlanManifest", DEPLOY, Listed),
     ("ManifestService/ApplyManifest", DEPLOY, Listed),
     ("ManifestService/ExportManifest", DEPLOY, Listed),
+    ("ManifestService/ExportFleet", DEPLOY, Named),
     ("ManifestService/ClaimFleets", DEPLOY, Named),
     ("NodeService/GetNode", READ, Listed),
     ("NodeService/ListNodes", READ, Listed),
@@ -185,6 +187,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
 /// Beginnings of the methods that need a right beside the role.
 const FURTHER: &[(&str, Right)] = &[
     ("ConversationService/", Right::Conversations),
+    ("ManifestService/ExportFleet", Right::Conversations),
     ("BotService/", Right::Edit),
     ("HostingService/GetBotForm", Right::Edit),
     ("HostingService/EditBot", Right::Edit),
@@ -195,7 +198,7 @@ const FURTHER: &[(&str, Right)] = &[
 
 /// Methods that open an agent, a HOME or the whole state. The audit gets their entries before they
 /// begin, because they commit no command that could carry an entry.
-const OPENING: [&str; 17] = [
+const OPENING: [&str; 18] = [
     "EmbedKnowledge",
     "PutKnowledge",
     "DeleteKnowledge",
@@ -207,6 +210,7 @@ const OPENING: [&str; 17] = [
     "Exec",
     "InvokeTool",
     "ResetConfig",
+    "ExportFleet",
     "ExportHome",
     "ImportHome",
     "RemoveHomeFiles",

@@ -30029,6 +30029,42 @@ impl ::prost::Name for FleetClaim {
         "/fleet.v1.FleetClaim".into()
     }
 }
+/// Request for ManifestService.ExportFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportFleetRequest {
+    /// Resource name of the fleet: "fleets/{fleet}". Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportFleetRequest {
+    const NAME: &'static str = "ExportFleetRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportFleetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportFleetRequest".into()
+    }
+}
+/// Response of ManifestService.ExportFleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportFleetResponse {
+    /// The next part of the archive: at most 1 MiB.
+    #[prost(bytes = "vec", tag = "1")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+}
+impl ::prost::Name for ExportFleetResponse {
+    const NAME: &'static str = "ExportFleetResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportFleetResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportFleetResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod manifest_service_client {
     #![allow(
@@ -30212,6 +30248,36 @@ pub mod manifest_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Streams one archive (tar with gzip) with the manifest, the usage, the conversations and the
+        /// knowledge of a fleet. Needs the right "conversations", and "edit" for knowledge. Wakes no agent.
+        ///
+        /// The call waits up to 60 s for an agent that is away, and fails if a part cannot be read. The
+        /// archive then lacks its end, so that no program reads it as whole. Over HTTPS, the body of the
+        /// answer is the archive.
+        pub async fn export_fleet(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExportFleetResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.ManifestService/ExportFleet",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.ManifestService", "ExportFleet"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Gives a manifest the right to write fleets. Only a tool that makes the steps of an apply itself
         /// needs this call, as the command line does.
         ///
@@ -30290,6 +30356,25 @@ pub mod manifest_service_server {
             request: tonic::Request<super::ExportManifestRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ExportManifestResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ExportFleet method.
+        type ExportFleetStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExportFleetResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams one archive (tar with gzip) with the manifest, the usage, the conversations and the
+        /// knowledge of a fleet. Needs the right "conversations", and "edit" for knowledge. Wakes no agent.
+        ///
+        /// The call waits up to 60 s for an agent that is away, and fails if a part cannot be read. The
+        /// archive then lacks its end, so that no program reads it as whole. Over HTTPS, the body of the
+        /// answer is the archive.
+        async fn export_fleet(
+            &self,
+            request: tonic::Request<super::ExportFleetRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ExportFleetStream>,
             tonic::Status,
         >;
         /// Gives a manifest the right to write fleets. Only a tool that makes the steps of an apply itself
@@ -30521,6 +30606,52 @@ pub mod manifest_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.ManifestService/ExportFleet" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportFleetSvc<T: ManifestService>(pub Arc<T>);
+                    impl<
+                        T: ManifestService,
+                    > tonic::server::ServerStreamingService<super::ExportFleetRequest>
+                    for ExportFleetSvc<T> {
+                        type Response = super::ExportFleetResponse;
+                        type ResponseStream = T::ExportFleetStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportFleetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ManifestService>::export_fleet(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportFleetSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -32384,6 +32515,48 @@ impl ::prost::Name for ListKnowledgeResponse {
         "/fleet.v1.ListKnowledgeResponse".into()
     }
 }
+/// Request for BotService.ExportKnowledge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportKnowledgeRequest {
+    /// The bot: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `next_page_token` of the previous response; empty for the first page.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportKnowledgeRequest {
+    const NAME: &'static str = "ExportKnowledgeRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportKnowledgeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportKnowledgeRequest".into()
+    }
+}
+/// Response of BotService.ExportKnowledge.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct ExportKnowledgeResponse {
+    /// The passages, file after file, each file in its own order.
+    #[prost(message, repeated, tag = "1")]
+    pub passages: ::prost::alloc::vec::Vec<KnowledgePassage>,
+    /// Token for the next page; empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ExportKnowledgeResponse {
+    const NAME: &'static str = "ExportKnowledgeResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.ExportKnowledgeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.ExportKnowledgeResponse".into()
+    }
+}
 /// Request for BotService.DeleteKnowledge.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -32728,6 +32901,32 @@ pub mod bot_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Returns the text of all files, in pages. The bot does not keep the uploaded files themselves.
+        pub async fn export_knowledge(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportKnowledgeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.BotService/ExportKnowledge",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.BotService", "ExportKnowledge"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
         /// Removes a file.
         pub async fn delete_knowledge(
             &mut self,
@@ -32868,6 +33067,14 @@ pub mod bot_service_server {
             request: tonic::Request<super::ListKnowledgeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListKnowledgeResponse>,
+            tonic::Status,
+        >;
+        /// Returns the text of all files, in pages. The bot does not keep the uploaded files themselves.
+        async fn export_knowledge(
+            &self,
+            request: tonic::Request<super::ExportKnowledgeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportKnowledgeResponse>,
             tonic::Status,
         >;
         /// Removes a file.
@@ -33059,6 +33266,51 @@ pub mod bot_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListKnowledgeSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.v1.BotService/ExportKnowledge" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportKnowledgeSvc<T: BotService>(pub Arc<T>);
+                    impl<
+                        T: BotService,
+                    > tonic::server::UnaryService<super::ExportKnowledgeRequest>
+                    for ExportKnowledgeSvc<T> {
+                        type Response = super::ExportKnowledgeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportKnowledgeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BotService>::export_knowledge(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportKnowledgeSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -35444,8 +35696,12 @@ crate::codec::messages_of_calls!(
     ExplainAgentResponse,
     ExportConversationsRequest,
     ExportConversationsResponse,
+    ExportFleetRequest,
+    ExportFleetResponse,
     ExportHomeRequest,
     ExportHomeResponse,
+    ExportKnowledgeRequest,
+    ExportKnowledgeResponse,
     ExportManifestRequest,
     ExportManifestResponse,
     GetActivityRequest,

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, transport::Channel};
 
 use super::{
     Agents, Answering,
-    conversations::{Answer, converted},
+    conversations::{Answer, converted, parse_token},
     embeddings::without_turn,
     forwarded, repeatable, request_id,
 };
@@ -127,6 +127,19 @@ impl BotService for Agents {
             Ok(v1::ListKnowledgeResponse { files: converted(files), unembedded_count })
         };
         let forward = |link, it| async { Client::new(link).list_knowledge(it).await };
+        self.ask_history(&asked.name, &request, order, convert, forward).await
+    }
+
+    async fn export_knowledge(
+        &self,
+        request: Request<v1::ExportKnowledgeRequest>,
+    ) -> Answer<v1::ExportKnowledgeResponse> {
+        let asked = request.get_ref();
+        let order = Order::ExportKnowledge { cursor: parse_token(&asked.page_token)? };
+        let convert = |Reply { passages, next, .. }| {
+            Ok(v1::ExportKnowledgeResponse { passages: converted(passages), next_page_token: next })
+        };
+        let forward = |link, it| async { Client::new(link).export_knowledge(it).await };
         self.ask_history(&asked.name, &request, order, convert, forward).await
     }
 

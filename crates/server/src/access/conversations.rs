@@ -110,7 +110,7 @@ fn parse_filter(guest: &str) -> Result<String, Status> {
     if guest.is_empty() { Ok(String::new()) } else { parse_guest(guest) }
 }
 
-fn parse_token(token: &str) -> Result<String, Status> {
+pub(super) fn parse_token(token: &str) -> Result<String, Status> {
     if token.len() > TOKEN_BYTES_MAX {
         let why = "no earlier page has this token: begin without a token";
         return Err(invalid_field("PAGE_TOKEN_INVALID", "page_token", token, why));

@@ -21,6 +21,7 @@ mod differing_voters;
 mod domain;
 mod entry_sizes;
 mod every_method;
+mod exports;
 mod fencing;
 mod grants;
 mod guests;

@@ -43,7 +43,7 @@ use fleet_proto::v1::{
 pub use change::Named;
 pub use create::CreateAgent;
 
-pub use self::home::replace;
+pub use self::home::{export::download, replace};
 use crate::{
     args::{Global, pair, unique},
     client::{call, client},

@@ -8,14 +8,16 @@
 //!
 //! `fleet_client::json` reads a request and sends it to a voter, `failure.rs` answers
 //! with an error, and `openapi.rs` describes all of it. `tfstate.rs` lists the agents for OpenTofu.
+//! `download.rs` serves the only stream, which is the archive of a fleet.
 
+mod download;
 mod failure;
 mod openapi;
 mod tfstate;
 
 use fleet_client::{
     IF_ID_HEADER, IF_IDS,
-    json::{call, is_served, request, response_json, values},
+    json::{call, request, response_json, values},
 };
 use fleet_proto::json::pool;
 use http::{
@@ -59,6 +61,10 @@ fn path_of(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
+fn is_served(method: &MethodDescriptor) -> bool {
+    fleet_client::json::is_served(method) || path_of(method) == download::PATH
+}
+
 fn method_at(path: &str) -> Result<MethodDescriptor, Refusal> {
     let name: &str = path.rsplit('/').next().unwrap_or_default();
     let mut services = pool().services().filter(|it| it.package_name() == "fleet.v1");
@@ -98,11 +104,11 @@ async fn carry_out(
     sender: &Admitted,
     head: &Parts,
     body: &mut Arriving,
-) -> Result<Bytes, Failure> {
+) -> Result<Response<Body>, Failure> {
     let typed: &str = head.uri.path();
     if typed == tfstate::PATH {
         return match head.method {
-            Method::GET => Ok(Box::pin(tfstate::read(&sender.client)).await?),
+            Method::GET => Ok(success(Box::pin(tfstate::read(&sender.client)).await?)),
             _ => Err(Failure::MethodNeeded("GET")),
         };
     }
@@ -130,17 +136,17 @@ async fn carry_out(
     let request: Bytes = convert(api, json, move |json| reader.read(&json)).await?;
     let ids = head.headers.get_all(IF_ID_HEADER).iter();
     let ids: Vec<String> = ids.map(|it| String::from_utf8_lossy(it.as_bytes()).into()).collect();
+    if path == download::PATH {
+        return Ok(Box::pin(IF_IDS.scope(ids, download::begin(&sender.client, request))).await?);
+    }
     let call = IF_IDS.scope(ids, call::once(&sender.client, path_of(&method), request));
     let response: Bytes = Box::pin(call).await?;
-    Ok(convert(api, response, move |response| response_json(&method, response)).await?)
+    Ok(success(convert(api, response, move |response| response_json(&method, response)).await?))
 }
 
-/// Returns an answer with JSON. `sender` counts towards its limits until the answer is sent.
-fn success(json: Bytes, sender: Option<Admitted>) -> Response<Body> {
-    let body = Full::new(json).map_err(move |never| {
-        let _held_by_the_body = &sender;
-        match never {}
-    });
+/// Returns an answer with JSON.
+fn success(json: Bytes) -> Response<Body> {
+    let body = Full::new(json).map_err(|never| match never {});
     let mut response: Response<Body> = Response::new(body.boxed_unsync());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -157,7 +163,7 @@ pub(super) async fn answer(
 ) -> Response<Body> {
     if head.uri.path() == openapi::PATH {
         return match head.method {
-            Method::GET | Method::HEAD => success(openapi::DOCUMENT.clone(), None),
+            Method::GET | Method::HEAD => success(openapi::DOCUMENT.clone()),
             _ => Failure::MethodNeeded("GET").into_response(head),
         };
     }
@@ -167,7 +173,14 @@ pub(super) async fn answer(
     };
     on_admitted();
     match carry_out(api, secrets, &sender, head, body).await {
-        Ok(json) => success(json, Some(sender)),
+        Ok(response) => {
+            // The sender counts towards its limits until the answer is sent.
+            let hold = move |error| {
+                let _held_by_the_body = &sender;
+                error
+            };
+            response.map(|body| body.map_err(hold).boxed_unsync())
+        }
         Err(failure) => failure.into_response(head),
     }
 }

@@ -13,7 +13,7 @@ use prost_reflect::{
 use serde_json::{Map, Value, json};
 
 use super::{
-    is_served, path_of,
+    download, is_served, path_of,
     values::{DURATION, MASK, TIME},
 };
 
@@ -207,9 +207,11 @@ impl Writer {
 
     fn operation(&mut self, method: &MethodDescriptor) -> Value {
         let request: Value = self.value(Kind::Message(method.input()));
-        let response: Value = self.value(Kind::Message(method.output()));
-        let mut responses =
-            json!({"200": {"description": "The response.", "content": content(&response)}});
+        let response: Value = match method.is_server_streaming() {
+            true => json!({download::MEDIA_TYPE: {}}),
+            false => content(&self.value(Kind::Message(method.output()))),
+        };
+        let mut responses = json!({"200": {"description": "The response.", "content": response}});
         for (status, _) in FAILURES {
             responses[status] = reference("responses", status);
         }

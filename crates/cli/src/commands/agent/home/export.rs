@@ -1,4 +1,4 @@
-//! The command `agent home export`.
+//! The command `agent home export`, whose way to save an archive `fleet export` shares.
 
 use std::{
     fs,
@@ -8,9 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use fleet_client::Client;
-use fleet_proto::v1::{
-    ExportHomeRequest, ExportHomeResponse, home_service_client::HomeServiceClient,
-};
+use fleet_proto::v1::{ExportHomeRequest, home_service_client::HomeServiceClient};
 use futures::{Stream, TryStreamExt};
 use tempfile::NamedTempFile;
 use tonic::{Code, Status};
@@ -37,34 +35,48 @@ fn create(file: &Path, force: bool) -> Result<NamedTempFile> {
         Ok(_) if !force => bail!("{shown} exists: name another file, or replace it with --force"),
         _ => {}
     }
-    let new = tempfile::Builder::new().prefix(".agent-home-").tempfile_in(directory_of(file));
+    let new = tempfile::Builder::new().prefix(".fleet-export-").tempfile_in(directory_of(file));
     new.with_context(|| format!("creating {shown}"))
 }
 
 /// Writes all parts of an archive, and returns their size in bytes.
 async fn write(
-    mut parts: impl Stream<Item = Result<ExportHomeResponse, Status>> + Unpin,
+    mut parts: impl Stream<Item = Result<Vec<u8>, Status>> + Unpin,
     to: &mut impl Write,
 ) -> Result<u64> {
     let mut progress = Progress::new("received");
     while let Some(part) = parts.try_next().await? {
-        to.write_all(&part.data)?;
-        progress.add(part.data.len());
+        to.write_all(&part)?;
+        progress.add(part.len());
     }
     to.flush()?;
     Ok(progress.bytes)
 }
 
-/// Writes the HOME of an agent to a tar archive.
-pub async fn run(client: &Client, agent: &str, file: &Path, force: bool) -> Result<()> {
-    let (_, name) = parse_agent(agent)?;
-    let is_piped = file == Path::new("-");
-    ensure!(
-        !is_piped || !stdout().is_terminal(),
-        "an archive on a terminal helps nobody: name a file, or pipe the output"
-    );
-    let new = if is_piped { None } else { Some(create(file, force)?) };
-    match get_agent(client, &name).await.map(|answer| answer.agent.unwrap_or_default()) {
+/// Saves the archive that `open` asks for. `file` appears only once the archive is complete.
+pub async fn download<S: Stream<Item = Result<Vec<u8>, Status>> + Unpin>(
+    what: &str,
+    file: &Path,
+    force: bool,
+    open: impl Future<Output = Result<S>>,
+) -> Result<()> {
+    if file == Path::new("-") {
+        ensure!(
+            !stdout().is_terminal(),
+            "an archive on a terminal helps nobody: name a file, or pipe the output"
+        );
+        return interruptible(write(open.await?, &mut stdout())).await.map(drop);
+    }
+    let mut new = create(file, force)?;
+    let bytes = interruptible(write(open.await?, &mut new)).await?;
+    save(new, file, force)?;
+    eprintln!("{what} is in {} ({})", file.display(), size(bytes));
+    Ok(())
+}
+
+/// Says if the archive of an agent's HOME may not be what its reader expects.
+async fn warn(client: &Client, agent: &str, name: &str) -> Result<()> {
+    match get_agent(client, name).await.map(|answer| answer.agent.unwrap_or_default()) {
         Ok(now) if now.pid > 0 => eprintln!(
             "agent {agent} runs, so the files of the archive may not fit together; stop the agent first \
              if they must"
@@ -75,15 +87,18 @@ pub async fn run(client: &Client, agent: &str, file: &Path, force: bool) -> Resu
             "agent {agent} is on no node, so the archive gets the newest state that a live node has"
         ),
     }
-    let request = ExportHomeRequest { name };
-    let parts = call!(client, HomeServiceClient::export_home, request).await?;
-    let Some(mut new) = new else {
-        return interruptible(write(parts, &mut stdout())).await.map(drop);
-    };
-    let bytes = interruptible(write(parts, &mut new)).await?;
-    save(new, file, force)?;
-    eprintln!("the HOME of agent {agent} is in {} ({})", file.display(), size(bytes));
     Ok(())
+}
+
+/// Writes the HOME of an agent to a tar archive.
+pub async fn run(client: &Client, agent: &str, file: &Path, force: bool) -> Result<()> {
+    let request = ExportHomeRequest { name: parse_agent(agent)?.1 };
+    let open = async {
+        warn(client, agent, &request.name).await?;
+        let parts = call!(client, HomeServiceClient::export_home, request).await?;
+        Ok(parts.map_ok(|part| part.data))
+    };
+    download(&format!("the HOME of agent {agent}"), file, force, Box::pin(open)).await
 }
 
 #[cfg(test)]
@@ -94,8 +109,8 @@ mod tests {
 
     use super::*;
 
-    fn part(data: &str) -> Result<ExportHomeResponse, Status> {
-        Ok(ExportHomeResponse { data: data.into() })
+    fn part(data: &str) -> Result<Vec<u8>, Status> {
+        Ok(data.into())
     }
 
     #[tokio::test]

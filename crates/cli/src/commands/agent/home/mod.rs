@@ -4,7 +4,7 @@ mod accept;
 mod archive;
 mod directory;
 mod dismiss;
-mod export;
+pub(super) mod export;
 mod files;
 pub(super) mod import;
 pub mod replace;
