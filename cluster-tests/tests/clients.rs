@@ -9,13 +9,20 @@ use std::{
 use cluster_tests::{CALM, Cluster, checkout, nanobots, read_checkout};
 use serde_json::{Value, json};
 
-use crate::models::{KEY, Provider, URL};
+use crate::{
+    models::{KEY, Provider, URL},
+    provisioning,
+};
+
+/// The name that leads to all nodes, and their URL.
+const NAME: &str = "bots.test";
+pub const API: &str = "https://bots.test:8443";
 
 /// Agent that calls its model once for each message.
 const BOT: &str = r#"curl -sS --noproxy '*' -H "Authorization: Bearer $FLEET_KEY" \
     --json '{"model": "large", "messages": []}' "$FLEET_URL/models/main/chat/completions""#;
 
-/// One node that serves the API as JSON, a provider of models, and the grant of an admin.
+/// Nodes that serve the API as JSON under one name, a provider of models, and the grant of an admin.
 pub struct Site {
     _provider: Provider,
     pub cluster: Cluster,
@@ -31,12 +38,12 @@ pub fn output_of(command: &mut Command) -> String {
 }
 
 /// Returns the folder with Schemathesis and the gRPC library.
-fn tools() -> PathBuf {
+pub fn tools() -> PathBuf {
     output_of(&mut Command::new(checkout("cluster-tests/tools/install-api-clients"))).trim().into()
 }
 
 /// Returns the first program below a heading of the manual.
-fn example(heading: &str) -> String {
+pub fn example(heading: &str) -> String {
     let page = read_checkout("docs/reference/api.md");
     let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
     let (_, program) = section.split("```").nth(1).unwrap().split_once('\n').unwrap();
@@ -46,8 +53,18 @@ fn example(heading: &str) -> String {
 
 impl Site {
     pub fn start(settings: impl FnOnce(&Cluster) -> String) -> Self {
-        let hosts = Cluster::hosts(1);
-        let made = rcgen::generate_simple_self_signed(["10.87.0.1".into()]).unwrap();
+        Self::with_nodes(1, CALM, settings)
+    }
+
+    pub fn with_nodes(
+        count: u32,
+        profile: &str,
+        settings: impl FnOnce(&Cluster) -> String,
+    ) -> Self {
+        let hosts = Cluster::hosts(count);
+        let addresses: String = (1..=count).map(|it| format!("10.87.0.{it} {NAME}\n")).collect();
+        fs::write(hosts.shared().join("hosts"), addresses + "127.0.0.1 localhost\n").unwrap();
+        let made = rcgen::generate_simple_self_signed([NAME.into()]).unwrap();
         let [certificate, key] = ["certificate.pem", "key.pem"].map(|it| hosts.shared().join(it));
         fs::write(&certificate, made.cert.pem()).unwrap();
         fs::write(&key, made.signing_key.serialize_pem()).unwrap();
@@ -56,8 +73,9 @@ impl Site {
             "[webhooks]\naddress = \"0.0.0.0:8443\"\nmanagement = true\n\
              certificate = {certificate:?}\nkey = {key:?}\n"
         );
-        hosts.configure(1, &(settings(&hosts) + &listener));
-        let cluster = hosts.form(1, CALM);
+        let settings: String = settings(&hosts) + &listener;
+        (1..=count).for_each(|host| hosts.configure(host, &settings));
+        let cluster = hosts.form(count, profile);
         let token = cluster.ok(&["access", "grant", "tool", "--role", "admin", "--token"]);
         Self { _provider: Provider::start(&cluster), cluster, token: token.trim().into() }
     }
@@ -71,11 +89,13 @@ impl Site {
         self.path(name)
     }
 
-    /// Returns a command that runs beside the node, with the variables of the manual.
+    /// Returns a command that runs beside the nodes, with the variables of the manual.
     pub fn client(&self, program: impl AsRef<Path>) -> Command {
-        let mut command = self.cluster.command_at_switch(program.as_ref());
+        let mut command = self.cluster.command_at_switch("unshare");
+        let with_name = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+        command.args(["--mount", "sh", "-c", with_name, &self.path("hosts")]).arg(program.as_ref());
         command.env_clear().env("PATH", std::env::var("PATH").unwrap());
-        command.env("API", "https://10.87.0.1:8443").env("TOKEN", &self.token);
+        command.env("RESOLV_MULTI", "on").env("API", API).env("TOKEN", &self.token);
         command.env("PROVIDER_KEY", KEY).env("PROVIDER_URL", URL);
         for name in ["CURL_CA_BUNDLE", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"] {
             command.env(name, self.path("certificate.pem"));
@@ -106,11 +126,9 @@ impl Site {
         }
     }
 
-    /// Runs the manual's three examples, whose agent gets the settings `runtime`.
+    /// Runs the manual's examples for JSON, whose agent gets the settings `runtime`.
     fn serve_customers(&self, runtime: &str) {
-        for (heading, program, file) in
-            [("curl", "bash", "a.sh"), ("Python", "python3", "a.py"), ("Node.js", "node", "a.mjs")]
-        {
+        for (heading, program, file) in [("curl", "bash", "a.sh"), ("Node.js", "node", "a.mjs")] {
             let file = self.write(file, &example(heading).replace("runtime: nanobot", runtime));
             let out = output_of(self.client(program).arg(&file));
             // The provider counts 100 tokens of input and 10 of output, at the prices 4 and 20.
@@ -128,6 +146,7 @@ impl Site {
 fn the_examples_create_await_ask_purge_and_bill_a_customer() {
     let site = Site::start(|_| String::new());
     site.serve_customers(&format!("runtime: command, command: [sh, {}]", site.path("bot.sh")));
+    provisioning::run_the_guide(&site, &provisioning::command_runtime(&site));
     site.provision_as_the_readme();
 
     let at_api_port = "https://10.87.0.1:7400/fleet.v1.FleetService/ListFleets";
@@ -137,7 +156,11 @@ fn the_examples_create_await_ask_purge_and_bill_a_customer() {
 
 #[test]
 fn slow_the_examples_work_with_a_real_nanobot() {
-    Site::start(|hosts| nanobots::install(hosts).unwrap()).serve_customers("runtime: nanobot");
+    let site = Site::start(|hosts| nanobots::install(hosts).unwrap());
+    site.serve_customers("runtime: nanobot");
+    provisioning::run_the_guide(&site, provisioning::NANOBOT);
+    let chats = ["-xOf", "shop-cedar.tar.gz", "shop-cedar/agents/bot-1/conversations-0001.csv"];
+    assert!(output_of(site.client("tar").args(chats)).contains("hello from large"));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The recipes run as written: generated clients, the playbook of Ansible and the module of
 //! OpenTofu. They share one node, on which the command line also shows its other forms.
 
+mod lost_node;
+
 use std::{
     fs,
     io::{BufRead, BufReader},
@@ -12,7 +14,7 @@ use std::{
 use cluster_tests::{binary, checkout, read_checkout};
 use serde_json::Value;
 
-use crate::clients::{Site, output_of};
+use crate::clients::{API, Site, output_of};
 
 const INSTALLER: &str = "cluster-tests/tools/install-recipe-tools";
 
@@ -28,10 +30,22 @@ fn assert_output(output: &Output, code: i32, text: &str) {
     assert!(output.status.code() == Some(code) && said.contains(text), "{}: {said}", output.status);
 }
 
+/// Returns the program below a heading of the manual, after its commands but the first, which
+/// installs packages.
+fn generated_client(heading: &str) -> (String, String) {
+    let page: String = read_checkout("docs/reference/api.md");
+    let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
+    let block = |at: usize| section.split("```").nth(at).unwrap().split_once('\n').unwrap().1;
+    let (install, commands) = block(1).split_once('\n').unwrap();
+    for package in install.split(' ').skip(2) {
+        assert!(read_checkout(INSTALLER).contains(package), "nobody installs {package}");
+    }
+    (commands.into(), block(3).into())
+}
+
 impl Desk {
-    fn start() -> Self {
+    fn start(site: Site) -> Self {
         let tools: PathBuf = output_of(&mut Command::new(checkout(INSTALLER))).trim().into();
-        let site = Site::start(|_| String::new());
         let context: String = site.path("deployer.json");
         site.cluster.ok(&["access", "grant", "app", "--role", "deployer", "--save", &context]);
         symlink(checkout("proto"), site.path("proto")).unwrap();
@@ -53,25 +67,31 @@ impl Desk {
         command
     }
 
-    /// Runs the commands below a heading of the manual, but the first, which installs packages.
-    fn run_client(&self, heading: &str, file: &str) {
-        let page: String = read_checkout("docs/reference/api.md");
-        let (_, section) = page.split_once(&format!("\n### {heading}\n")).unwrap();
-        let block = |at: usize| section.split("```").nth(at).unwrap().split_once('\n').unwrap().1;
-        let (install, commands) = block(1).split_once('\n').unwrap();
-        for package in install.split(' ').skip(2) {
-            assert!(read_checkout(INSTALLER).contains(package), "nobody installs {package}");
+    fn generated_clients_await_a_task(&self) {
+        for (heading, file, taken) in [
+            ("gRPC from Python", "task.py", "ALREADY_EXISTS"),
+            ("Connect from TypeScript", "task.mts", "[already_exists]"),
+        ] {
+            let (commands, program) = generated_client(heading);
+            self.site.write(file, &program);
+            let out: String = output_of(self.command("bash").args(["-ec", &commands]));
+            assert_eq!(out.trim(), "42", "{heading}");
+            let again = ["-ec", commands.lines().last().unwrap()];
+            assert_output(&self.command("bash").args(again).output().unwrap(), 1, taken);
         }
-        self.site.write(file, block(3));
-        let out: String = output_of(self.command("bash").args(["-ec", commands]));
-        assert_eq!(out.trim(), "42", "{heading}");
     }
 
-    fn generated_clients_await_a_task(&self) {
-        self.run_client("gRPC from Python", "task.py");
-        // The program goes on only if Connect reads the error as `already_exists`.
-        self.site.cluster.ok(&["fleet", "create", "maple"]);
-        self.run_client("Connect from TypeScript", "task.mts");
+    fn id_of(&self, fleet: &str) -> String {
+        let got: Value = self.site.cluster.json(&["fleet", "get", fleet]);
+        got["fleet"]["uniqueId"].as_str().unwrap().into()
+    }
+
+    /// Returns the command `tofu WORDS` for the module of the manual.
+    fn tofu(&self, viewer_token: &str, words: &str) -> Command {
+        let mut tofu: Command = self.command(self.tools.join("opentofu/bin/tofu"));
+        tofu.env("TF_VAR_api", API).env("TF_VAR_viewer_token", viewer_token.trim());
+        tofu.arg("-chdir=opentofu").args(words.split(' ')).arg("-no-color");
+        tofu
     }
 
     fn ansible_reports_only_changes(&self) {
@@ -86,7 +106,9 @@ impl Desk {
         let agent = "new: {runtime: exec, command: [sleep, infinity]}";
         assert_output(&play(agent, &["--check"]), 0, "changed=1");
         assert_output(&play(agent, &[]), 0, "changed=1");
-        assert_output(&play(agent, &[]), 0, "changed=0");
+        let with_id = |id: &str| play(agent, &["-e", &format!("{{fleet_ids: [{id:?}]}}")]);
+        assert_output(&with_id(&self.id_of("birch")), 0, "changed=0");
+        assert_output(&with_id("fleets/birch@1-1"), 2, "ID_MISMATCH");
         assert_output(&play("new: {runtme: command}", &[]), 2, "runtme");
         let broken = "new: {runtime: exec, command: [/bin/false]}";
         assert_output(&play(broken, &[]), 2, "stays stopped");
@@ -97,12 +119,7 @@ impl Desk {
         let cluster = &self.site.cluster;
         let grant = ["access", "grant", "tofu", "--role", "viewer", "--fleet", "shop", "--token"];
         let token: String = cluster.ok(&grant);
-        let tofu = |words: &str| -> Output {
-            let mut tofu: Command = self.command(self.tools.join("opentofu/bin/tofu"));
-            tofu.env("TF_VAR_api", "https://10.87.0.1:8443");
-            tofu.env("TF_VAR_viewer_token", token.trim()).arg("-chdir=opentofu");
-            tofu.args(words.split(' ')).arg("-no-color").output().unwrap()
-        };
+        let tofu = |words: &str| -> Output { self.tofu(&token, words).output().unwrap() };
         let (plan, apply) = ("plan -detailed-exitcode -out=saved", "apply -auto-approve");
         assert_output(&tofu("init"), 0, "initialized");
         assert_output(&tofu(apply), 0, "shop/worker-2 created");
@@ -120,6 +137,12 @@ impl Desk {
         self.site.write("opentofu/shop.yaml", &manifest.replace("count: 2", "count: 2, colr: 1"));
         assert_output(&tofu(apply), 1, "colr");
         assert_output(&tofu(plan), 2, "tainted");
+        self.site.write("opentofu/shop.yaml", &manifest);
+        let with_id = |id: &str| tofu(&format!("{apply} -var=fleet_ids=[{id:?}]"));
+        assert_output(&with_id("fleets/shop@1-1"), 1, "ID_MISMATCH");
+        assert_output(&with_id(&self.id_of("shop")), 0, "Apply complete");
+        self.site.write("opentofu/shop.yaml", &manifest.replace("count: 2", "count: 2001"));
+        assert_output(&tofu(plan), 2, "missing_agents");
     }
 
     fn commands_take_a_group(&self) {
@@ -182,7 +205,7 @@ impl Desk {
 
 #[test]
 fn the_recipes_run_as_written() {
-    let desk = Desk::start();
+    let desk = Desk::start(Site::start(|_| String::new()));
     desk.generated_clients_await_a_task();
     desk.ansible_reports_only_changes();
     desk.opentofu_notices_a_deleted_agent();

@@ -6,16 +6,18 @@
 # It runs fleet-cluster on this machine, with a context of the role deployer.
 #
 # fleet_manifest   absolute path of a manifest, or of a directory with manifests
-# fleet_options    list of further options that `plan` and `apply` share, like [--reset]
+# fleet_options    list of further options that `plan` and `apply` share, like [--reset] or [--if-absent]
+# fleet_ids        list with the unique id of each fleet, so that the play changes no later fleet of its name
 - name: Apply a manifest
   hosts: localhost
   gather_facts: false
   vars:
     fleet_verb: "{{ 'plan' if ansible_check_mode else 'apply' }}"
+    fleet_words: "{{ fleet_ids | default([]) | map('regex_replace', '^', '--if-id=') | list + fleet_options | default([]) }}"
   tasks:
     - name: Make the fleets as the manifest states them
       ansible.builtin.command:
-        argv: "{{ ['fleet-cluster', fleet_verb, '-o', 'json', '--file', fleet_manifest] + fleet_options | default([]) }}"
+        argv: "{{ ['fleet-cluster', fleet_verb, '-o', 'json', '--file', fleet_manifest] + fleet_words }}"
       check_mode: false
       register: fleet_result
       # `plan` exits with 1 if something would change, and also for steps at which `apply` would fail.

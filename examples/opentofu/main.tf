@@ -13,9 +13,15 @@ variable "viewer_token" {
   sensitive = true
 }
 
+variable "fleet_ids" {
+  type    = list(string)
+  default = []
+}
+
 module "shop" {
   source       = "./manifest"
   manifest     = "${path.module}/shop.yaml"
+  fleet_ids    = var.fleet_ids
   api          = var.api
   viewer_token = var.viewer_token
 }

@@ -18,8 +18,14 @@ variable "options" {
   default     = []
 }
 
+variable "fleet_ids" {
+  description = "The unique id of each fleet, so that an apply changes no later fleet of its name"
+  type        = list(string)
+  default     = []
+}
+
 variable "api" {
-  description = "URL at which the cluster serves its API as JSON"
+  description = "URL at which the cluster serves its API as JSON. Its name should lead to all voters."
   type        = string
 }
 
@@ -34,6 +40,9 @@ data "terraform_remote_state" "cluster" {
   config = {
     address = "${trimsuffix(var.api, "/")}/agents.tfstate"
     headers = { Authorization = "Bearer ${var.viewer_token}" }
+    # Outlast the election after the loss of a node.
+    retry_max      = 10
+    retry_wait_max = 3
   }
 }
 
@@ -43,7 +52,11 @@ locals {
     for fleet, entry in local.manifest.fleets : [
       for name, agent in try(merge(entry.agents), {}) : try(agent.count, null) == null
       ? ["${fleet}/${name}"]
-      : [for index in range(agent.count) : "${fleet}/${name}-${index + 1}"]
+      # One `range` gives at most 1,024 numbers.
+      : flatten([
+        for first in range(0, agent.count, 1000) :
+        [for index in range(first, min(first + 1000, agent.count)) : "${fleet}/${name}-${index + 1}"]
+      ])
     ]
   ])
   missing = setsubtract(local.stated, data.terraform_remote_state.cluster.outputs.agents)
@@ -60,7 +73,7 @@ resource "terraform_data" "applied" {
   }
 
   provisioner "local-exec" {
-    interpreter = concat(["fleet-cluster", "apply"], var.options, ["--file"])
+    interpreter = concat(["fleet-cluster", "apply"], formatlist("--if-id=%s", var.fleet_ids), var.options, ["--file"])
     command     = var.manifest
   }
 }
