@@ -51,7 +51,7 @@ use super::{
 };
 use crate::backend::{Backend, BookUsage};
 
-/// Longest time for which a call waits for its route, which the leader sends every second.
+/// Longest time for which a call waits for its route and key, which the leader sends every second.
 const ROUTE_WAIT: Duration = Duration::from_secs(5);
 
 /// Longest time for which a call waits until a new daemon has any routes. The keys are not on the
@@ -247,7 +247,8 @@ impl Entry {
         })
     }
 
-    /// Returns the leader's latest routes. Waits a while if they lack a route, which may be new.
+    /// Returns the leader's latest routes. Waits a while if they lack a route or its key, because
+    /// the leader answers `SetSecret` and `apply` before it sends the routes.
     pub(super) async fn routes_with(
         &self,
         agent: &AgentId,
@@ -256,7 +257,7 @@ impl Entry {
         let has_route = |all: &Option<Arc<SetRoutesRequest>>| {
             all.as_ref()
                 .and_then(|all| routes_of(all, agent))
-                .is_some_and(|it| it.routes.contains_key(route))
+                .is_some_and(|fleet| super::target::is_usable(fleet, route))
         };
         let mut routes = self.routes.subscribe();
         let _ = timeout(FIRST_ROUTES_WAIT, routes.wait_for(Option::is_some)).await;

@@ -26,6 +26,14 @@ fn value_of<'a>(fleet: &'a FleetRoutes, name: &str, secret: &str) -> &'a str {
     value.map_or("", |it| it.trim())
 }
 
+/// Returns whether a call can use the route `name`: with all its secrets, or by a fallback.
+pub(super) fn is_usable(fleet: &FleetRoutes, name: &str) -> bool {
+    fleet.routes.get(name).is_some_and(|route| {
+        !route.fallback.is_empty()
+            || secrets_of(route).all(|secret| !value_of(fleet, name, secret).is_empty())
+    })
+}
+
 /// Returns a number that changes with the address, the credentials or the connection of a route.
 pub(super) fn fingerprint(fleet: &FleetRoutes, name: &str) -> u64 {
     let mut hasher: DefaultHasher = DefaultHasher::new();

@@ -60,3 +60,28 @@ fn a_route_adds_the_key_and_ends_with_the_budget() {
         crate::condition::wait_for(bed, "f/a", Reason::BudgetSpent).await;
     });
 }
+
+#[test]
+fn the_first_call_after_a_new_key_waits_until_the_node_has_it() {
+    run(async |bed| {
+        let provider = Server::start(|_| Response::new(json!({"id": "c1"}).to_string())).await;
+        let route = |secret: &str| ModelRoute {
+            api: Api::Openai.into(),
+            url: format!("http://{}/v1", provider.address),
+            secret: secret.into(),
+            ..Default::default()
+        };
+        let models = [("main".into(), route("key")), ("open".into(), route(""))].into();
+        bed.create_fleet_with("f", Fleet { models, ..Fleet::default() }).await;
+        let node = bed.node(bed.create_agent("f/a").await);
+        let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+        let question = json!({"model": "m", "messages": []});
+        // This call shows that the node has the routes, still without the key.
+        agent.post("/models/open/chat/completions", &question).await.json(200);
+
+        let name = "fleets/f/secrets/key".into();
+        let secret = SetSecretRequest { name, value: KEY.into(), ..Default::default() };
+        SecretServiceClient::new(bed.admin()).set_secret(secret).await.unwrap();
+        agent.post(PATH, &question).await.json(200);
+    });
+}
