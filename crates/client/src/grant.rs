@@ -76,6 +76,12 @@ impl Bearer {
         Self(vec![("fleet-caller", name.parse().expect("names are ASCII"))])
     }
 
+    /// Lets each call state these values of [`IF_ID_HEADER`].
+    pub(crate) fn stating(mut self, ids: &[AsciiMetadataValue]) -> Self {
+        self.0.extend(ids.iter().map(|id| (IF_ID_HEADER, id.clone())));
+        self
+    }
+
     /// Marks the calls as those that a node makes for somebody else.
     pub(crate) fn passed_on(mut self) -> Self {
         self.0.push(("fleet-passed-on", AsciiMetadataValue::from_static("1")));
@@ -99,7 +105,11 @@ tokio::task_local! {
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         for (name, value) in &self.0 {
-            request.metadata_mut().insert(*name, value.clone());
+            if *name == IF_ID_HEADER {
+                request.metadata_mut().append(*name, value.clone());
+            } else {
+                request.metadata_mut().insert(*name, value.clone());
+            }
         }
         if let Ok(Some(revision)) = PLANNED_AT.try_with(|it| *it) {
             request.metadata_mut().insert(PLANNED_AT_HEADER, revision.into());

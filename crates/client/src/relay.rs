@@ -22,6 +22,8 @@ use crate::{
 pub enum Sender<'a> {
     /// The holder of a token, which the voters check.
     Grant(&'a GrantToken),
+    /// The holder of a grant, whose calls all state these unique ids.
+    GrantStating(&'a GrantToken, &'a [tonic::metadata::AsciiMetadataValue]),
     /// An agent of the node, whose key the node has checked.
     Agent(&'a AgentId),
     /// The holder of a certificate that this voter has checked, by its name in the audit.
@@ -59,6 +61,7 @@ impl Relay {
     pub fn client(&self, sender: Sender<'_>, patience: Duration) -> Client {
         let bearer = match sender {
             Sender::Grant(token) => Bearer::of_grant(token),
+            Sender::GrantStating(token, ids) => Bearer::of_grant(token).stating(ids),
             Sender::Agent(id) => Bearer::of_agent(id),
             Sender::Certificate(name) => Bearer::of_certificate(name),
         };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::{Client, GrantToken, Identity, InvalidGrantToken, Relay, Sender};
+use fleet_client::{Client, GrantToken, IF_ID_HEADER, Identity, InvalidGrantToken, Relay, Sender};
 use fleet_mcp::Audience;
 use fleet_proto::v1::{
     GetCallerRequest, GetCallerResponse, Member, grant_service_client::GrantServiceClient,
@@ -17,7 +17,7 @@ use fleet_proto::v1::{
 use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use tokio::sync::Mutex as AsyncMutex;
-use tonic::Code;
+use tonic::{Code, metadata::AsciiMetadataValue};
 
 use super::{chains::Continued, refusal::Refusal, repeats::Repeats};
 use crate::backend::{Backend, KeyHolder};
@@ -220,6 +220,12 @@ impl HttpApi {
         })?;
         let fleet = caller.grant.as_ref().and_then(|it| it.fleet_ids.first()).map(String::as_str);
         let place = self.place(format!("the grant {}", token.name), fleet, OF_GRANT_MAX)?.into();
+        let ids = head.headers.get_all(IF_ID_HEADER).iter().map(|it| it.as_bytes().try_into());
+        let ids: Vec<AsciiMetadataValue> = ids
+            .collect::<Result<_, _>>()
+            .map_err(|_| Refusal::invalid_field(IF_ID_HEADER, "use only visible characters"))?;
+        let client =
+            if ids.is_empty() { client } else { self.client(Sender::GrantStating(&token, &ids))? };
         Ok(Admitted { client, audience: Audience::Role(caller.role()), place })
     }
 }

@@ -15,10 +15,7 @@ mod failure;
 mod openapi;
 mod tfstate;
 
-use fleet_client::{
-    IF_ID_HEADER, IF_IDS,
-    json::{call, request, response_json, values},
-};
+use fleet_client::json::{call, request, response_json, values};
 use fleet_proto::json::pool;
 use http::{
     HeaderValue, Method, Response, StatusCode,
@@ -134,13 +131,10 @@ async fn carry_out(
     };
     let json: Bytes = body.whole(REQUEST_BYTES_MAX, &sender.place).await?;
     let request: Bytes = convert(api, json, move |json| reader.read(&json)).await?;
-    let ids = head.headers.get_all(IF_ID_HEADER).iter();
-    let ids: Vec<String> = ids.map(|it| String::from_utf8_lossy(it.as_bytes()).into()).collect();
     if path == download::PATH {
-        return Ok(Box::pin(IF_IDS.scope(ids, download::begin(&sender.client, request))).await?);
+        return Ok(Box::pin(download::begin(&sender.client, request)).await?);
     }
-    let call = IF_IDS.scope(ids, call::once(&sender.client, path_of(&method), request));
-    let response: Bytes = Box::pin(call).await?;
+    let response: Bytes = Box::pin(call::once(&sender.client, path_of(&method), request)).await?;
     Ok(success(convert(api, response, move |response| response_json(&method, response)).await?))
 }
 
