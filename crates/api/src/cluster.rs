@@ -271,7 +271,7 @@ impl ClusterService for Api {
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
         listing::shorten(&mut status);
         self.board.date(&mut status.problems);
-        if caller.role() == fleet_core::model::GrantRole::Owner {
+        if caller.role() == fleet_core::model::GrantRole::Owner || caller.provisioning().is_some() {
             status.nodes.clear();
             status.leader.clear();
             status.headroom.clear();

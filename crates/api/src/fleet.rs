@@ -2,11 +2,14 @@
 
 use std::{collections::BTreeSet, ops::Bound};
 
-use fleet_control::{auth::caller::Caller, proposer::is_by_admin};
+use fleet_control::{
+    auth::caller::Caller,
+    proposer::{is_by_admin, provisioner},
+};
 use fleet_core::{
-    CreateFleet, DeleteFleet, Operation, Rejection, State, Wants, check_wants,
+    CreateFleet, DeleteFleet, Operation, Outcome, Rejection, State, Wants, check_wants,
     commands::{PurgeFleet, check_authority, check_no_remains, check_not_purging},
-    model::{Models, NodeStatus, Shared},
+    model::{Ending, Models, NodeStatus, Shared},
     rules::RULES_OF_LIVES,
 };
 use fleet_proto::{
@@ -24,7 +27,7 @@ use fleet_proto::{
         fleet_service_server::FleetService,
     },
 };
-use fleet_types::{FleetName, Labels, SecretName};
+use fleet_types::{FleetName, Labels, Revision, SecretName};
 use tonic::{Request, Response, Status};
 
 use super::{Api, paging::Page, secret::parse_names, status::route_problems};
@@ -122,7 +125,7 @@ fn parse(name: FleetName, fleet: Fleet) -> Result<(CreateFleet, FleetDefaults), 
 pub(super) fn check_allowed(state: &State, operation: &Operation) -> Result<(), Rejection> {
     check_not_purging(state, operation)?;
     if !is_by_admin() {
-        check_authority(state, operation)?;
+        check_authority(state, operation, provisioner().as_ref())?;
     }
     if state.rules() >= RULES_OF_LIVES { check_no_remains(state, operation) } else { Ok(()) }
 }
@@ -136,9 +139,42 @@ fn remains(state: &State, fleet: &FleetName) -> DeleteFleetResponse {
     }
 }
 
+fn texts(names: &[impl ToString]) -> Vec<String> {
+    names.iter().map(ToString::to_string).collect()
+}
+
+/// Returns the revision at which a command on a fleet took effect, now or earlier.
+fn revision_of(outcome: Outcome) -> Revision {
+    match outcome {
+        Outcome::Done(revision) | Outcome::Repeated(revision) => revision,
+        Outcome::NodeAdmitted { .. } | Outcome::NodeRegistered { .. } => Revision(0),
+    }
+}
+
 impl Api {
+    /// Returns the progress of a purge with this `ending`, or else of the name's latest purge.
+    pub(crate) fn purge_result(
+        &self,
+        state: &State,
+        fleet: &FleetName,
+        ending: Option<&Ending>,
+    ) -> PurgeFleetResponse {
+        let mut result: PurgeFleetResponse = self.purge_progress(state, fleet);
+        let Some(ending) = ending else { return result };
+        if state.tenancy(fleet).is_some_and(|it| it.purge != ending.purge) {
+            // A later purge of the name has begun, so this one is over.
+            let backup_location: String = result.backup_location;
+            result = PurgeFleetResponse { done: true, backup_location, ..Default::default() };
+        }
+        if let Some(name) = result.done.then(|| state.billed_as(fleet, ending.purge)).flatten() {
+            result.usage_fleet_id = name.to_string();
+        }
+        let (grant_ids, secret_ids) = (texts(&ending.grants), texts(&ending.secrets));
+        PurgeFleetResponse { grant_ids, secret_ids, ..result }
+    }
+
     /// Returns the progress of a purge, and asks the nodes that must still erase files for news.
-    pub(crate) fn purge_progress(&self, state: &State, fleet: &FleetName) -> PurgeFleetResponse {
+    fn purge_progress(&self, state: &State, fleet: &FleetName) -> PurgeFleetResponse {
         let stopping =
             state.fleet_agents(fleet).filter(|it| state.is_of_purged_fleet(fleet, it.uid));
         let mut progress: PurgeFleetResponse = PurgeFleetResponse {
@@ -273,15 +309,19 @@ impl FleetService for Api {
         let request = request.into_inner();
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::DeleteFleet(DeleteFleet { fleet: fleet.clone() });
-        let mut ended = self.read_to_commit(|state| remains(state, &fleet)).await?.grant_ids;
-        self.change(&request.request_id, &request, operation).await?;
-        let left: DeleteFleetResponse = self.raft.read(|state| {
-            // After a repeated request, the name may be that of a successor.
-            let is_free: bool = !state.fleets().contains_key(&fleet);
-            ended.retain(|name| state.grants_for(&fleet).all(|it| it.name.as_str() != name));
-            if is_free { remains(state, &fleet) } else { DeleteFleetResponse::default() }
-        });
-        Ok(Response::new(DeleteFleetResponse { ended_grant_ids: ended, ..left }))
+        let done = revision_of(self.change(&request.request_id, &request, operation).await?);
+        Ok(Response::new(self.raft.read(|state| {
+            match state.endings(&fleet).iter().rfind(|it| it.purge == 0 && it.revision == done) {
+                Some(ending) => DeleteFleetResponse {
+                    grant_ids: Vec::new(),
+                    secret_ids: texts(&ending.secrets),
+                    ended_grant_ids: texts(&ending.grants),
+                },
+                // Rules before version 14 note no ending. The name may be that of a successor.
+                None if state.fleets().contains_key(&fleet) => DeleteFleetResponse::default(),
+                None => remains(state, &fleet),
+            }
+        })))
     }
 
     async fn purge_fleet(
@@ -290,14 +330,27 @@ impl FleetService for Api {
     ) -> Result<Response<PurgeFleetResponse>, Status> {
         let request: PurgeFleetRequest = request.into_inner();
         let fleet: FleetName = resource::parse_fleet("name", &request.name)?;
-        let mut ended: DeleteFleetResponse = DeleteFleetResponse::default();
-        if !self.is_done(&request.request_id, &request).await? {
-            ended = self.read(|state| remains(state, &fleet)).await?;
-            let purge: PurgeFleet = PurgeFleet { fleet: fleet.clone(), agents: request.agents };
-            self.change(&request.request_id, &request, Operation::PurgeFleet(purge)).await?;
+        // Rules before version 14 note no ending, so only the first call can name the remains.
+        let mut left: DeleteFleetResponse = DeleteFleetResponse::default();
+        let mut done: Option<Revision> = self.done_at(&request.request_id, &request).await?;
+        if done.is_none() {
+            left = self.read(|state| remains(state, &fleet)).await?;
+            let purge = PurgeFleet { fleet: fleet.clone(), agents: request.agents };
+            let outcome = self.change(&request.request_id, &request, Operation::PurgeFleet(purge));
+            done = Some(revision_of(outcome.await?));
         }
-        let DeleteFleetResponse { grant_ids, secret_ids, .. } = ended;
-        let progress: PurgeFleetResponse = self.read(|it| self.purge_progress(it, &fleet)).await?;
-        Ok(Response::new(PurgeFleetResponse { grant_ids, secret_ids, ..progress }))
+        let result = self.read(|state| {
+            // A call that has found a purge under way has the result of that purge.
+            let is_own = |it: &&Ending| it.purge > 0 && Some(it.revision) <= done;
+            let ending: Option<&Ending> = state.endings(&fleet).iter().rfind(is_own);
+            let result: PurgeFleetResponse = self.purge_result(state, &fleet, ending);
+            let DeleteFleetResponse { grant_ids, secret_ids, .. } = left;
+            if ending.is_some() {
+                result
+            } else {
+                PurgeFleetResponse { grant_ids, secret_ids, ..result }
+            }
+        });
+        Ok(Response::new(result.await?))
     }
 }

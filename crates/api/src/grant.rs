@@ -10,10 +10,10 @@ use fleet_control::auth::{
 use fleet_core::{
     Operation, Outcome, Rejection, Role, State,
     commands::{AcceptInvitation, ConfirmGrant, CreateGrant, EndCertificates, RevokeGrant},
-    model::{Grant, GrantRole, Right, SitePart},
+    model::{Grant, GrantRole, Provisioning, Right, SitePart},
 };
 use fleet_proto::{
-    convert::api::timestamp,
+    convert::{api::timestamp, bounds},
     error::{from_rejection, invalid_field, status},
     resource,
     v1::{
@@ -25,7 +25,7 @@ use fleet_proto::{
 };
 use fleet_types::{
     FleetName, GrantName, Timestamp, TokenId,
-    limits::{GRANT_FLEETS_MAX, GRANT_TTL_S_MAX},
+    limits::{GRANT_FLEETS_MAX, GRANT_TTL_S_MAX, NOTIFIER_URL_BYTES_MAX, PROVIDER_URLS_MAX},
 };
 use sha2::{Digest, Sha256};
 use tonic::{Code, Request, Response, Status};
@@ -42,6 +42,7 @@ fn show_role(role: GrantRole) -> i32 {
         GrantRole::Owner => v1::GrantRole::Owner,
         GrantRole::Operator => v1::GrantRole::Operator,
         GrantRole::Deployer => v1::GrantRole::Deployer,
+        GrantRole::Provisioner => v1::GrantRole::Provisioner,
         GrantRole::Admin => v1::GrantRole::Admin,
     }
     .into()
@@ -49,7 +50,16 @@ fn show_role(role: GrantRole) -> i32 {
 
 fn show(grant: &Grant) -> v1::Grant {
     let (login_email, login_group) = people::show(grant);
+    let limits: Option<&Provisioning> = grant.provisioning.as_deref();
+    // Readers take an empty list for the whole cluster.
+    let pattern: Option<String> = limits.map(|it| format!("{}*", it.prefix));
     v1::Grant {
+        provisioning: limits.map(|it| v1::Provisioning {
+            fleet_prefix: it.prefix.to_string(),
+            fleets: it.fleets,
+            bounds: Some(bounds::show(&it.bounds)),
+            provider_urls: it.provider_urls.clone(),
+        }),
         login_email,
         login_group,
         name: format!("grants/{}", grant.name),
@@ -57,7 +67,7 @@ fn show(grant: &Grant) -> v1::Grant {
         role: show_role(grant.role),
         may: grant.may.iter().map(|right| right.as_str().into()).collect(),
         invitation_expire_time: grant.invited_until().map(timestamp),
-        fleet_ids: grant.fleets.iter().map(ToString::to_string).collect(),
+        fleet_ids: grant.fleets.iter().map(ToString::to_string).chain(pattern).collect(),
         expire_time: grant.expires.map(timestamp),
         create_time: Some(timestamp(grant.created)),
         unconfirmed: grant.is_unconfirmed,
@@ -97,13 +107,47 @@ fn parse_fleets(ids: &[String], role: GrantRole) -> Result<Vec<FleetName>, Statu
     Ok(fleets)
 }
 
+fn parse_provisioning(
+    request: &CreateGrantRequest,
+    role: GrantRole,
+) -> Result<Option<Box<Provisioning>>, Status> {
+    if role != GrantRole::Provisioner {
+        let why = "only the role provisioner has these limits: leave them out";
+        return request
+            .provisioning
+            .as_ref()
+            .map_or(Ok(None), |_| Err(invalid("provisioning", "", why)));
+    }
+    if let Some(id) = request.fleet_ids.first() {
+        return Err(invalid("fleet_ids", id, "a provisioner takes --fleet-prefix instead"));
+    }
+    let v1::Provisioning { fleet_prefix, fleets, bounds, provider_urls } =
+        request.provisioning.clone().unwrap_or_default();
+    let refuse = |why: String| invalid("provisioning.fleet_prefix", &fleet_prefix, &why);
+    let prefix = fleet_prefix.parse().map_err(refuse)?;
+    if fleets == 0 {
+        return Err(invalid("provisioning.fleets", 0, "state a number above 0 with --max-fleets"));
+    }
+    let is_address = |url: &String| {
+        let uri = url.parse::<http::Uri>().ok().filter(|_| url.len() <= NOTIFIER_URL_BYTES_MAX);
+        uri.is_some_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
+    };
+    if provider_urls.len() > PROVIDER_URLS_MAX || !provider_urls.iter().all(is_address) {
+        let why =
+            format!("state at most {PROVIDER_URLS_MAX} addresses like https://example.com/v1");
+        return Err(invalid("provisioning.provider_urls", "", &why));
+    }
+    let bounds = bounds::parse(&bounds.unwrap_or_default())?;
+    Ok(Some(Box::new(Provisioning { prefix, fleets, bounds, provider_urls })))
+}
+
 fn parse_rights(names: &[String], role: GrantRole) -> Result<Vec<Right>, Status> {
     if let Some(unknown) =
         names.iter().find(|name| Right::ALL.iter().all(|it| it.as_str() != *name))
     {
         return Err(invalid("may", unknown, "use conversations, edit or approve"));
     }
-    let takes_rights = matches!(role, GrantRole::Owner | GrantRole::Deployer | GrantRole::Admin);
+    let takes_rights = !matches!(role, GrantRole::Viewer | GrantRole::Caller | GrantRole::Operator);
     if let Some(name) = names.first().filter(|_| !takes_rights) {
         return Err(invalid("may", name, "has no effect with this role: use owner or deployer"));
     }
@@ -136,7 +180,7 @@ fn parse(
         ));
     }
     let role = GrantRole::ALL.into_iter().find(|role| show_role(*role) == request.role);
-    let why = "use viewer, caller, owner, operator, deployer or admin";
+    let why = "use viewer, caller, owner, operator, deployer, provisioner or admin";
     let role = role.ok_or_else(|| invalid("role", request.role, why))?;
     let grant = Grant {
         name: name
@@ -149,6 +193,7 @@ fn parse(
         may: parse_rights(&request.may, role)?,
         invitation_sha256: request.invitation.then(|| Sha256::digest(secret).into()),
         fleets: parse_fleets(&request.fleet_ids, role)?,
+        provisioning: parse_provisioning(request, role)?,
         expires: None,
         created: Timestamp(0),
         space: None,
@@ -242,13 +287,15 @@ impl GrantService for Api {
         &self,
         request: Request<ListGrantsRequest>,
     ) -> Result<Response<ListGrantsResponse>, Status> {
+        let caller = Caller::of(&request)?;
         let request = request.into_inner();
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| parse_name("page_token", name))?;
         let ended = self.read(|state| {
-            page.fill(
-                state.grants().range((start, Bound::Unbounded)).map(|(_, grant)| show(grant)),
-            );
+            let grants = state.grants().range((start, Bound::Unbounded)).map(|(_, it)| &**it);
+            let is_listed =
+                |grant: &&Grant| caller.provisioning().is_none_or(|it| it.manages(grant));
+            page.fill(grants.filter(is_listed).map(show));
             state.certificates_ended()
         });
         let certificates_end_time = ended.await?.map(timestamp);

@@ -12,7 +12,7 @@ use fleet_control::{
         sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
     leader::cluster::keys::{Replacement, Tally},
-    proposer::{Build, SMALL, is_by_admin},
+    proposer::{Build, SMALL, is_by_admin, provisioner},
 };
 use fleet_core::{
     ChangeState, DeleteSecret, Lifecycle, Operation, Rejection, Request as Idempotency, Secret,
@@ -145,7 +145,7 @@ impl SecretService for Api {
         });
         let stored = stored.await?;
         // An unchanged value reaches no log entry, and the answer would confirm a guessed key.
-        if !is_by_admin() {
+        if !is_by_admin() && provisioner().is_none() {
             let allowed = |state: &State| check_secret_authority(state, &fleet, &name);
             self.raft.read(allowed).map_err(|it| from_rejection(&it))?;
         }

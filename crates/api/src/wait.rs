@@ -9,8 +9,16 @@ use std::{
 use fleet_client::wait::{
     Source, Verdict, Visit, Wait, Waiting, into_result, proves_bots, shorten,
 };
-use fleet_control::{auth::caller::Caller, network::waits::WAITED_HEADER, proposer::not_leader};
-use fleet_core::{Rejection, State, model::GrantRole, scheduler::condition::Reason};
+use fleet_control::{
+    auth::caller::Caller,
+    network::waits::WAITED_HEADER,
+    proposer::{not_leader, stated_ids},
+};
+use fleet_core::{
+    Rejection, State,
+    model::{Ending, GrantRole},
+    scheduler::condition::Reason,
+};
 use fleet_proto::{
     convert,
     error::{from_rejection, invalid_field, status},
@@ -49,6 +57,8 @@ struct Leader {
     must_serve: bool,
     /// The fleets in which this wait has begun the trial of a gateway.
     tried_fleets: Mutex<BTreeSet<FleetName>>,
+    /// The awaited purge, if the call has stated the id of its fleet.
+    ending: Option<Ending>,
 }
 
 impl Leader {
@@ -142,7 +152,7 @@ impl Source for Leader {
         let api = &self.api;
         let Ok(agent) = resource::parse_agent("name", name) else {
             let fleet = resource::parse_fleet("name", name)?;
-            return api.read(|state| api.purge_progress(state, &fleet)).await;
+            return api.read(|state| api.purge_result(state, &fleet, self.ending.as_ref())).await;
         };
         let home = api.read(|state| api.home_purge_progress(state, &agent)).await?;
         Ok(PurgeFleetResponse {
@@ -155,8 +165,20 @@ impl Source for Leader {
     }
 }
 
-/// Refuses a name that nobody has purged, because a wait for it would succeed at once.
-fn check_purged(state: &State, name: &str) -> Result<(), Status> {
+/// Refuses a name that nobody has purged, because a wait for it would succeed at once. Returns
+/// the purge of the fleet whose id the call has stated, because its name may be taken again.
+fn check_purged(state: &State, name: &str) -> Result<Option<Ending>, Status> {
+    let ids = stated_ids();
+    if let Ok(fleet) = resource::parse_fleet("name", name) {
+        let is_stated =
+            |it: &&Ending| it.purge > 0 && ids.iter().any(|id| it.id.as_ref() == Some(id));
+        if let Some(ending) = state.endings(&fleet).iter().find(is_stated) {
+            return Ok(Some(ending.clone()));
+        }
+    }
+    if let Some(id) = ids.iter().find(|id| state.unique_id(&id.name).is_some_and(|it| it != **id)) {
+        return Err(from_rejection(&Rejection::IdMismatch(id.to_string())));
+    }
     let is_purged = if let Ok(id) = resource::parse_agent("name", name) {
         state.purges().contains_key(&id)
             || state.agent(&id).is_none() && state.home_of(&id).is_none()
@@ -166,7 +188,7 @@ fn check_purged(state: &State, name: &str) -> Result<(), Status> {
         state.is_purging(&fleet) || was_purged && !state.fleets().contains_key(&fleet)
     };
     if is_purged {
-        return Ok(());
+        return Ok(None);
     }
     let why = format!("nobody has purged {name}: call PurgeFleet or PurgeHome first");
     Err(status(Code::FailedPrecondition, "NOT_PURGED", why, &[]))
@@ -219,14 +241,16 @@ impl Service {
     async fn open(&self, caller: &Caller, wait: Wait) -> Result<Box<Open>, Status> {
         let slot = self.take_slot(caller)?;
         self.api.linearize().await?;
-        if let Wait::Purge(purge) = &wait {
-            self.api.raft.read(|state| check_purged(state, &purge.name))?;
-        }
+        let ending: Option<Ending> = match &wait {
+            Wait::Purge(purge) => self.api.raft.read(|state| check_purged(state, &purge.name))?,
+            _ => None,
+        };
         let proves = matches!(&wait, Wait::Agents(request) if proves_bots(request));
         let leader = Leader {
             api: self.api.clone(),
             proves_bots_since: proves.then(Instant::now),
             tried_fleets: Mutex::default(),
+            ending,
             role: caller.role(),
             must_serve: matches!(&wait, Wait::Agents(request) if request.must_serve),
         };

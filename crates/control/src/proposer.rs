@@ -64,6 +64,8 @@ tokio::task_local! {
     pub(crate) static PLANNED_AT: Option<Revision>;
     /// The unique ids that the call which this task answers has stated.
     pub(crate) static STATED_IDS: Vec<UniqueId>;
+    /// The id of the grant, if a provisioner has made the call that this task answers.
+    pub(crate) static PROVISIONER: Option<UniqueId>;
     /// The fleet whose grant or agent has made the call that this task answers.
     pub(crate) static OF_FLEET: Option<fleet_types::FleetName>;
 }
@@ -71,6 +73,11 @@ tokio::task_local! {
 /// Returns whether this task answers the call of an admin.
 pub fn is_by_admin() -> bool {
     BY_ADMIN.try_with(|it| *it).unwrap_or(false)
+}
+
+/// Returns the id of the grant, if this task answers the call of a provisioner.
+pub fn provisioner() -> Option<UniqueId> {
+    PROVISIONER.try_with(Clone::clone).ok().flatten()
 }
 
 /// Returns the unique ids that the call which this task answers has stated.
@@ -186,7 +193,7 @@ impl Proposer {
             fleet.map(|it| self.places.take(Some(&it)).ok_or_else(overloaded)).transpose()?;
         let by_admin = is_by_admin();
         let planned_at = PLANNED_AT.try_with(|it| *it).ok().flatten();
-        let if_ids: Vec<UniqueId> = stated_ids();
+        let if_ids: Vec<UniqueId> = provisioner().into_iter().chain(stated_ids()).collect();
         let bytes: usize = bytes + if_ids.len() * SMALL;
         let job = Job {
             term,

@@ -30,6 +30,7 @@ impl Audience {
     pub(crate) fn tools(self) -> impl Iterator<Item = &'static Entry> {
         let role = match self {
             Self::Agent => Caller,
+            Self::Role(GrantRole::Provisioner) => Owner,
             Self::Role(role) => role,
         };
         TOOLS.iter().filter(move |tool| role == GrantRole::Admin || tool.roles.contains(&role))

@@ -61,6 +61,7 @@ const OTHER_CODES: &[&str] = &[
     "crates/api/src/status/listing.rs",
     "crates/api/src/status/notifier/endings.rs",
     "crates/api/src/status/notifier/held.rs",
+    "crates/api/src/status/notifier/lifecycle.rs",
     "crates/api/src/status/notifier/outages.rs",
     "crates/api/src/status/notifier/news.rs",
     "crates/api/src/status/notifier/telling.rs",
@@ -429,6 +430,11 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
             "sessions of a grant with a login, and of one person",
             &[LOGIN_SESSIONS_MAX, PERSON_SESSIONS_MAX],
         ),
+        row(
+            "prefix of a provisioner, its addresses of providers, its grants for one fleet",
+            &[FLEET_PREFIX_BYTES_MAX, PROVIDER_URLS_MAX, PROVISIONED_GRANTS_MAX],
+        ),
+        row("lifecycle events that wait for one notifier", &[FLEET_NEWS_MAX]),
         row("notifiers, address of a notifier", &[NOTIFIERS_MAX, NOTIFIER_URL_BYTES_MAX]),
         row(
             "notifiers of one fleet, and of all fleets",

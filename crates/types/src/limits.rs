@@ -198,6 +198,12 @@ pub const BACKUP_CREDENTIALS_BYTES_MAX: usize = 64 << 10;
 pub const GRANTS_MAX: usize = 10_000;
 /// Maximum number of fleets that one grant names.
 pub const GRANT_FLEETS_MAX: usize = 64;
+/// Maximum number of grants of one fleet, beyond which a provisioner adds none.
+pub const PROVISIONED_GRANTS_MAX: usize = 32;
+/// Maximum number of addresses that a provisioner's routes may name.
+pub const PROVIDER_URLS_MAX: usize = 32;
+/// Maximum length of the prefix of a provisioner's fleets, in bytes.
+pub const FLEET_PREFIX_BYTES_MAX: usize = 20;
 /// Maximum number of unique ids that one call states.
 pub const CALL_IDS_MAX: usize = 64;
 /// Longest lifetime of a grant that expires, in seconds.
@@ -255,6 +261,8 @@ pub const PRICES_MAX: usize = 256;
 pub const LOGIN_SESSIONS_MAX: usize = 256;
 /// Maximum number of sessions of one person in one grant.
 pub const PERSON_SESSIONS_MAX: usize = 8;
+/// Maximum number of lifecycle events that wait for one notifier. A further one ends the oldest.
+pub const FLEET_NEWS_MAX: usize = 10_000;
 /// Maximum number of notifiers.
 pub const NOTIFIERS_MAX: usize = 32;
 /// Maximum number of notifiers of one fleet. They do not count towards [`NOTIFIERS_MAX`].

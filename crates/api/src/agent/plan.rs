@@ -179,6 +179,9 @@ fn check_planned(
         .try_for_each(|it| check_allowed(state, &Operation::CreateFleet(it.clone())))?;
     if !fleet_control::proposer::is_by_admin() {
         fleet_core::commands::check_port_share(state, &Operation::CreateAll(op.clone()))?;
+        // A provisioner's new fleets count together. An update may yet give the others bounds.
+        let fleets = Operation::CreateAll(CreateAll { agents: Vec::new(), ..op.clone() });
+        check_allowed(state, &fleets)?;
     }
     if op.agents.iter().any(|(fleet, _)| state.suspension(fleet).is_some()) {
         fleet_core::commands::check_not_suspended(state, &Operation::CreateAll(op.clone()))?;

@@ -292,9 +292,10 @@ impl ChangeService for Api {
             trial_seconds: request.trial_seconds,
             ..Options::default()
         };
-        let Updated { effects, fleet_fields, number: change_number, unfinished, warnings } =
+        let Updated { effects, fleet_fields, number: change_number, unfinished, warnings, peak } =
             self.update(fleet, agents, &request, options).await?;
         let response = UpdateFleetAndAgentsResponse {
+            peak,
             effects,
             fleet_fields,
             change_number,

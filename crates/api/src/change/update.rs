@@ -62,6 +62,8 @@ pub(super) struct Updated {
     pub(super) unfinished: Vec<v1::Change>,
     /// Missing parts of the tuning, and mistakes in keys and files, in words.
     pub(super) warnings: Vec<String>,
+    /// The amounts that the fleet needs on the way to the end state, if the call checks that state.
+    pub(super) peak: Option<v1::FleetBounds>,
 }
 
 /// Reads a version of a definition; none if the caller does not care.
@@ -265,10 +267,35 @@ impl Api {
             fleet_fields,
             number: 0,
             warnings: Vec::new(),
+            peak: None,
             unfinished: self
                 .show_changes(state, &rehearsed.draft, |it| earlier.contains(&it.number)),
         };
         Ok((updated, rehearsed.number.is_some()))
+    }
+
+    /// Checks the state after a command, after the creation of its new agents, and after the
+    /// deletion of the `pruned` ones. Returns the result that the command has once there is room.
+    fn rehearse_end_state(
+        &self,
+        state: &State,
+        op: ChangeFleet,
+        stated: &[Bundle],
+        pruned: &[String],
+    ) -> Result<Updated, Status> {
+        let peak = check_end_state(state, &op, pruned).map_err(|it| from_rejection(&it))?;
+        let mut roomy: ChangeFleet = op.clone();
+        roomy.models.bounds = None;
+        let id = |it: &ChangedAgent| AgentId { fleet: op.fleet.clone(), agent: it.name.clone() };
+        roomy.agents.retain(|it| state.agent(&id(it)).is_some());
+        let (mut updated, _) = self.rehearse(state, &roomy, stated)?;
+        let present = state.fleets().get(&op.fleet).and_then(|it| it.bounds());
+        updated.fleet_fields.retain(|it| it != "bounds");
+        updated
+            .fleet_fields
+            .extend((present != op.models.bounds.as_ref()).then(|| "bounds".into()));
+        check_allowed(state, &Operation::ChangeFleet(op)).map_err(|it| from_rejection(&it))?;
+        Ok(Updated { peak: Some(fleet_proto::convert::bounds::show(&peak)), ..updated })
     }
 
     /// Returns the result for a caller that repeats a request which took effect at `revision`.
@@ -280,7 +307,12 @@ impl Api {
         let rehearsed = Rehearsed { draft: state.draft(fleet), number: Some(number) };
         let effects = effects(state, &rehearsed, &[], &self.host_view(state));
         let effects = effects.into_iter().map(convert::effect).collect();
-        Updated { effects, number, ..Updated::default() }
+        let rollouts = state.rollouts(fleet);
+        let parts = rollouts.get(number).into_iter().flat_map(|it| &it.parts);
+        let mut fleet_fields: Vec<String> =
+            parts.filter_map(|it| Some(field_of(it).strip_prefix("fleet.")?.into())).collect();
+        fleet_fields.dedup();
+        Updated { effects, fleet_fields, number, ..Updated::default() }
     }
 
     /// Changes a fleet and its agents.
@@ -302,11 +334,6 @@ impl Api {
         let stated = Stated::copy(options.guarded, &fleet, &agents);
         let (definition, defaults) = self.creation(name.clone(), fleet)?;
         let agents = self.parse_changed(&name, &defaults, agents)?;
-        if let Some(pruned) = options.end_state_without {
-            let checked =
-                self.read(|it| check_end_state(it, &name, &definition.models, &agents, pruned));
-            return checked.await?.map(|()| Updated::default()).map_err(|it| from_rejection(&it));
-        }
         let op = ChangeFleet {
             fleet: name.clone(),
             config: definition.config,
@@ -324,6 +351,9 @@ impl Api {
             trial_ms: parse_trial(options.trial_seconds)?,
             restart: options.restart,
         };
+        if let Some(pruned) = options.end_state_without {
+            return self.read(|state| self.rehearse_end_state(state, op, &bundles, pruned)).await?;
+        }
         let (mut updated, is_change) =
             self.read(|state| self.rehearse(state, &op, &bundles)).await??;
         if let Some(stated) = &stated {

@@ -185,14 +185,15 @@ impl Manifests {
         let header = request.metadata().get("authorization").and_then(|it| it.to_str().ok());
         let token: Option<GrantToken> = header.and_then(|it| it.split_once(' ')?.1.parse().ok());
         let name = caller.name();
-        let (sender, fleet) = match (&caller, &token) {
-            (Caller::Grant(grant), Some(token)) => (Sender::Grant(token), grant.fleets.first()),
-            (Caller::Certificate | Caller::Root(_), _) => (Sender::Certificate(&name), None),
+        let sender = match (&caller, &token) {
+            (Caller::Grant(_), Some(token)) => Sender::Grant(token),
+            (Caller::Certificate | Caller::Root(_), _) => Sender::Certificate(&name),
             (Caller::Grant(_) | Caller::Agent(_), _) => {
                 return Err(Status::internal("the gate has admitted a call without a credential"));
             }
         };
-        let share = self.admission.admit(fleet.cloned(), request.get_ref().encoded_len())?;
+        let share =
+            self.admission.admit(caller.first_fleet().cloned(), request.get_ref().encoded_len())?;
         let voters: Vec<Member> = self.api.raft.read(|state| {
             let voters = state.nodes().values().filter(|node| node.role == Role::Voter);
             voters.map(|node| voter(node.id, &node.address)).collect()

@@ -110,7 +110,14 @@ fn option_groups(path: &str) -> &'static [Group] {
         "agent create" | "agent update" | "agent import" | "fleet create" | "fleet update" => {
             DEFINITION
         }
-        "access grant" => &[("Way to log in", "token page once email group save")],
+        "access grant" => &[
+            ("Way to log in", "token page once email group save"),
+            ("Reach of a provisioner", "fleet-prefix max-fleets provider max-network max-hosts"),
+            (
+                "Widest bounds of a provisioner's fleets",
+                "max-agents max-memory max-cpus max-disk max-priority max-waiting-tasks max-shares",
+            ),
+        ],
         "task submit" => &[
             ("Files", "file clean-workspace keep-result save overwrite print"),
             ("Order and batches", "priority after even-if-failed each at-once"),

@@ -22,7 +22,11 @@ use tempfile::NamedTempFile;
 use crate::{
     args::{Global, seconds},
     client::{call, chosen_context, client_with, request_id},
-    commands::web,
+    commands::{
+        bounds::{self, BoundOptions},
+        change::Mask,
+        web,
+    },
     lookup::list_fleets,
     output::{self, age, columns, file, last, passed, print},
 };
@@ -89,7 +93,7 @@ struct Grant {
     /// Limit the rights to this fleet, which need not exist yet; may be repeated
     #[arg(long = "fleet", value_name = "FLEET", value_delimiter = ',')]
     fleets: Vec<String>,
-    /// Further right of an owner or a deployer; may be repeated
+    /// Further right of an owner, a deployer or a provisioner; may be repeated
     ///
     /// With conversations, the holder reads and takes over the chats of guests, and blocks and
     /// erases guests. With edit, the holder changes persona, apology, audience and tokens of bots.
@@ -125,6 +129,18 @@ struct Grant {
     /// Write into this new file, which only you can read, and not to standard output
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
+    /// Beginning of the names of a provisioner's fleets and grants, like shop-
+    #[arg(long, value_name = "PREFIX", required_if_eq("role", "provisioner"))]
+    fleet_prefix: Option<String>,
+    /// Most fleets of a provisioner
+    #[arg(long, value_name = "COUNT", required_if_eq("role", "provisioner"))]
+    max_fleets: Option<u32>,
+    /// Address of a provider or a proxy that a provisioner's routes may name; may be repeated
+    #[arg(long = "provider", value_name = "URL")]
+    providers: Vec<String>,
+    /// The widest bounds that a provisioner may give a fleet.
+    #[command(flatten)]
+    bounds: BoundOptions,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -139,6 +155,8 @@ enum Role {
     Operator,
     /// Does everything with fleets and agents
     Deployer,
+    /// Creates, suspends and purges the fleets with a prefix, and invites their owners
+    Provisioner,
     /// Does everything
     Admin,
 }
@@ -203,6 +221,19 @@ fn print_privately(text: &str) -> Result<()> {
     Ok(writeln!(output, "{text}")?)
 }
 
+/// Returns the limits of a provisioner; none if no option states any.
+fn provisioning(args: &Grant) -> Option<v1::Provisioning> {
+    let mut widest = v1::Fleet::default();
+    args.bounds.write(&mut widest, &mut Mask::default());
+    let limits = v1::Provisioning {
+        fleet_prefix: args.fleet_prefix.clone().unwrap_or_default(),
+        fleets: args.max_fleets.unwrap_or_default(),
+        bounds: widest.bounds,
+        provider_urls: args.providers.clone(),
+    };
+    (limits != v1::Provisioning::default()).then_some(limits)
+}
+
 fn request(args: &Grant) -> CreateGrantRequest {
     let role = match args.role {
         Role::Viewer => GrantRole::Viewer,
@@ -210,6 +241,7 @@ fn request(args: &Grant) -> CreateGrantRequest {
         Role::Owner => GrantRole::Owner,
         Role::Operator => GrantRole::Operator,
         Role::Deployer => GrantRole::Deployer,
+        Role::Provisioner => GrantRole::Provisioner,
         Role::Admin => GrantRole::Admin,
     };
     let seconds = args.lifetime.0.map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
@@ -220,6 +252,7 @@ fn request(args: &Grant) -> CreateGrantRequest {
         may: args.may.clone(),
         invitation: args.once,
         renew: args.renew,
+        provisioning: provisioning(args),
         login_email: args.email.clone().unwrap_or_default(),
         login_group: args.group.clone().unwrap_or_default(),
         ttl: seconds.map(|seconds| prost_types::Duration { seconds, nanos: 0 }),
@@ -232,8 +265,12 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     // Do first whatever can fail, because the token is lost if the command fails after the call.
     let new = args.save.as_deref().map(new_file).transpose()?;
     let context = context_for_grant(client, own).await?;
-    let known = if args.fleets.is_empty() { Vec::new() } else { list_fleets(client).await?.fleets };
     let request = request(&args);
+    if request.provisioning.is_some() {
+        fleet_manifest::older_leader::require_for(client, "--fleet-prefix").await?;
+    }
+    let names_fleets: bool = !args.fleets.is_empty() || args.fleet_prefix.is_some();
+    let known = if names_fleets { list_fleets(client).await?.fleets } else { Vec::new() };
     let answer = call!(client, GrantServiceClient::create_grant, request).await?;
     let people = answer.grant.as_ref().map(people).unwrap_or_default();
     let text = match &args.page {
@@ -254,6 +291,14 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     for fleet in args.fleets.iter().filter(|it| known.iter().all(|known| last(&known.name) != *it))
     {
         eprintln!("note: there is no fleet {fleet} yet");
+    }
+    let mut covered: Vec<String> = known.iter().map(|it| last(&it.name).to_owned()).collect();
+    covered.retain(|name| args.fleet_prefix.as_ref().is_some_and(|it| name.starts_with(it)));
+    if !covered.is_empty() {
+        eprintln!(
+            "note: the grant covers fleets that exist: {}",
+            fleet_text::words::some_of(&covered)
+        );
     }
     let grant = answer.grant.unwrap_or_default();
     let next = match people.as_str() {
@@ -321,10 +366,14 @@ async fn whoami(global: &Global, client: &Client) -> Result<()> {
     let request = GetCallerRequest {};
     let answer = call!(client, GrantServiceClient::get_caller, request).await?;
     let grant = answer.grant.clone().unwrap_or_default();
+    let limits = grant.provisioning.clone().unwrap_or_default();
     let facts = [
         ("name", answer.caller.clone()),
         ("role", rights(answer.role(), &grant)),
         ("fleets", fleets(&grant)),
+        ("most fleets", grant.provisioning.iter().map(|it| it.fleets.to_string()).collect()),
+        ("most bounds", limits.bounds.iter().map(|it| bounds::in_words(it, None)).collect()),
+        ("providers", limits.provider_urls.join(" ")),
         ("expires", answer.grant.as_ref().map(expiry).unwrap_or_default()),
     ];
     print(global.output, "GetCallerResponse", &answer, |_| output::sheet(&facts))

@@ -65,8 +65,8 @@ impl LimitOptions {
 pub struct BoundOptions {
     /// Most agents of the fleet; 0 for no bound
     ///
-    /// With any bound, only an admin may delete the fleet, or change its bounds, routes, keys of
-    /// routes, prices and budgets.
+    /// With any bound, only an admin may delete the fleet. Only an admin or a provisioner may change
+    /// its bounds, routes, keys of routes, prices and budgets.
     #[arg(long, value_name = "COUNT")]
     max_agents: Option<u32>,
     /// Largest sum of the agents' --memory, like 8G; 0 for no bound

@@ -53,7 +53,7 @@ pub struct Add {
     /// The kind of the target
     #[arg(value_enum, ignore_case = true)]
     kind: Kind,
-    /// Name of the notifier [default: KIND, or FLEET-KIND]
+    /// Name of the notifier [default: KIND, FLEET-KIND, or PREFIXlifecycle]
     #[arg(long)]
     name: Option<String>,
     /// Tell the target only of the problems of this fleet, as for its owner
@@ -68,6 +68,12 @@ pub struct Add {
     /// Sign the requests to a webhook, and print the new key
     #[arg(long)]
     sign: bool,
+    /// Tell a webhook when fleets are ready, suspended, resumed and purged, and of no problems
+    #[arg(long, conflicts_with = "fleet")]
+    lifecycle: bool,
+    /// Limit --lifecycle to the fleets whose names begin like this, such as shop-
+    #[arg(long, requires = "lifecycle", value_name = "PREFIX")]
+    fleet_prefix: Option<String>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -118,10 +124,16 @@ async fn add(client: &Client, args: Add) -> Result<()> {
     if let Some(fleet) = &args.fleet {
         usual_name = format!("{fleet}-{usual_name}");
     }
+    let fleet_prefix: String = args.fleet_prefix.unwrap_or_default();
+    if args.lifecycle {
+        fleet_manifest::older_leader::require_for(client, "--lifecycle").await?;
+        usual_name = format!("{fleet_prefix}lifecycle");
+    }
     let name = args.name.unwrap_or(usual_name);
     let request = CreateNotifierRequest {
         notifier_id: name.clone(),
         target: Some(target),
+        lifecycle: args.lifecycle.then_some(notifier::Lifecycle { fleet_prefix }),
         fleet: args.fleet.map(|fleet| format!("fleets/{fleet}")).unwrap_or_default(),
         request_id: request_id(),
     };
@@ -139,6 +151,9 @@ fn table(notifiers: &[Notifier]) -> String {
         let mut kind = short(it.kind().as_str_name());
         if !it.fleet.is_empty() {
             kind = format!("{kind} for fleet {}", last(&it.fleet));
+        }
+        if let Some(lifecycle) = &it.lifecycle {
+            kind = format!("{kind} for the lifecycle of {}*", lifecycle.fleet_prefix);
         }
         vec![last(&it.name).to_owned(), kind, age(it.success_time.as_ref()), it.failure.clone()]
     });

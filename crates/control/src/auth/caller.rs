@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fleet_core::model::{Grant, GrantRole, Right, fleet_in};
+use fleet_core::model::{Grant, GrantRole, Provisioning, Right, fleet_in};
 use fleet_types::{AgentId, FleetName, NodeName};
 use tonic::{Request, Status};
 
@@ -78,7 +78,12 @@ impl Caller {
             || matches!(self, Self::Grant(it) if it.may.contains(&right))
     }
 
-    /// Returns the fleets to which the caller is limited; empty for the whole cluster.
+    /// Returns the limits of a provisioner; none for other callers.
+    pub fn provisioning(&self) -> Option<&Provisioning> {
+        if let Self::Grant(grant) = self { grant.provisioning.as_deref() } else { None }
+    }
+
+    /// Returns the fleets that the caller's grant names. [`Caller::sees`] also knows provisioners.
     pub(crate) fn fleets(&self) -> &[FleetName] {
         match self {
             Self::Certificate | Self::Root(_) => &[],
@@ -90,7 +95,7 @@ impl Caller {
     /// Returns the fleet against whose shares the caller's open calls count; none for a caller of
     /// the whole cluster.
     pub fn first_fleet(&self) -> Option<&FleetName> {
-        self.fleets().first()
+        self.provisioning().map(|it| it.prefix.account()).or(self.fleets().first())
     }
 
     /// Like [`Caller::first_fleet`], but prefers a fleet in the resource names of a request.
@@ -102,16 +107,51 @@ impl Caller {
 
     /// Returns whether the caller's rights are limited to some fleets.
     pub fn is_limited(&self) -> bool {
-        !self.fleets().is_empty()
+        self.first_fleet().is_some()
     }
 
     /// Returns whether the caller's rights cover a fleet.
     pub fn sees(&self, fleet: &FleetName) -> bool {
-        !self.is_limited() || self.fleets().contains(fleet)
+        match self.provisioning() {
+            Some(limits) => limits.prefix.covers(fleet.as_str()),
+            None => !self.is_limited() || self.fleets().contains(fleet),
+        }
     }
 
     /// Returns whether the caller may read commands, configurations and the values of variables.
     pub fn sees_values(&self) -> bool {
-        matches!(self.role(), GrantRole::Deployer | GrantRole::Admin)
+        matches!(self.role(), GrantRole::Deployer | GrantRole::Provisioner | GrantRole::Admin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::Timestamp;
+
+    use super::*;
+
+    /// Tasks and sessions are stored under these names, so no release may change them.
+    #[test]
+    fn a_grant_keeps_the_names_of_its_tasks_and_sessions() {
+        let names = |space: &str| {
+            let caller = Caller::Grant(Box::new(Grant {
+                name: "app".parse().unwrap(),
+                id: "0123456789ab".parse().unwrap(),
+                space: space.parse().ok(),
+                secret_sha256: [7; 32],
+                role: GrantRole::Caller,
+                may: Vec::new(),
+                invitation_sha256: None,
+                login: None,
+                fleets: Vec::new(),
+                provisioning: None,
+                expires: None,
+                created: Timestamp(0),
+                is_unconfirmed: false,
+            }));
+            [caller.submitter(), caller.sender()]
+        };
+        assert_eq!(names("ba9876543210"), ["app#ba9876543210", "app:ba9876543210"]);
+        assert_eq!(names(""), ["app", "app"]);
     }
 }

@@ -29,7 +29,7 @@ tokio::task_local! {
 
 /// Refuses a route to an agent outside the grant, unless a fleet of the grant has one already.
 fn check_route(state: &State, caller: &Caller, agent: &AgentId) -> Result<(), Status> {
-    let own = caller.fleets().iter().filter_map(|name| state.fleets().get(name));
+    let own = state.fleets().values().filter(|fleet| caller.sees(&fleet.name));
     let mut routes = own.flat_map(|fleet| fleet.models.routes.values());
     if caller.sees(&agent.fleet) || routes.any(|it| it.provider == Provider::Agent(agent.clone())) {
         return Ok(());

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::LazyLock};
 
 use fleet_core::model::{
-    GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Viewer},
-    Right, fleet_in,
+    GrantRole::{self, Admin, Caller as Sender, Deployer, Operator, Owner, Provisioner, Viewer},
+    Provisioning, Right, fleet_in,
 };
 use fleet_proto::error::status;
 use tonic::{Code, Status};
@@ -30,6 +30,7 @@ const READ_OR_OWN: Roles = &[Viewer, Owner, Operator, Deployer];
 const SEND_OR_OWN: Roles = &[Sender, Owner, Deployer];
 const STEER_OR_OWN: Roles = &[Owner, Operator, Deployer];
 const OWN: Roles = &[Owner, Deployer];
+const PROVISION: Roles = &[Provisioner];
 
 /// The part of the cluster that a method concerns, which matters for a grant that names fleets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +119,11 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("FleetService/CreateFleet", DEPLOY, Named),
     ("FleetService/GetFiles", DEPLOY, Named),
     ("FleetService/DeleteFleet", DEPLOY, Named),
+    ("FleetService/PurgeFleet", PROVISION, Named),
+    // The state machine checks the grants that a provisioner creates and revokes.
+    ("GrantService/CreateGrant", PROVISION, Listed),
+    ("GrantService/ListGrants", PROVISION, Listed),
+    ("GrantService/RevokeGrant", PROVISION, Listed),
     ("GrantService/GetCaller", ANY, Listed),
     ("GrantService/AcceptInvitation", ANY, Listed),
     ("HomeService/ListHomes", READ, Named),
@@ -133,6 +139,9 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("HomeService/RemoveHomeFiles", DEPLOY, Named),
     ("HomeService/PurgeHome", DEPLOY, Named),
     ("HostingService/ListFleetSummaries", READ_OR_OWN, Listed),
+    ("HostingService/CopyFleet", PROVISION, Named),
+    ("HostingService/SuspendFleet", PROVISION, Named),
+    ("HostingService/ResumeFleet", PROVISION, Named),
     ("HostingService/GetBotForm", OWN, Named),
     ("HostingService/EditBot", OWN, Named),
     ("HostingService/UndoBotEdit", OWN, Named),
@@ -182,6 +191,29 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("WaitService/WaitForPurge", DEPLOY, Named),
     ("WaitService/WatchWait", ANY, Named),
     ("WatchService/Watch", READ, Listed),
+];
+
+/// Beginnings of the methods of deployers that a provisioner may call, too. It also has all methods
+/// of owners and callers, because it can grant those roles.
+///
+/// The list lacks `DeleteFleet`, whose remains would escape the provisioner's number of fleets.
+const PROVISIONING: &[&str] = &[
+    "AgentService/BatchCreateAgents",
+    "AgentService/BatchDeleteAgents",
+    "AgentService/CreateAgent",
+    "AgentService/CreateFleetsAndAgents",
+    "AgentService/DeleteAgent",
+    "AgentService/PlanAgents",
+    "ChangeService/",
+    "ClusterService/ListRuntimes",
+    "FleetService/CreateFleet",
+    "FleetService/GetFiles",
+    "ManifestService/",
+    "ScheduleService/",
+    "SecretService/DeleteSecret",
+    "SecretService/ListSecrets",
+    "SecretService/SetSecret",
+    "WaitService/",
 ];
 
 /// Beginnings of the methods that need a right beside the role.
@@ -259,6 +291,8 @@ pub(super) struct Rights<'a> {
     scope: Scope,
     /// True if agents may call the method.
     is_for_agents: bool,
+    /// True if provisioners may call the method, even if `roles` lacks them.
+    is_for_provisioners: bool,
 }
 
 /// The reason why a caller may not call a method for any fleet.
@@ -276,6 +310,10 @@ fn refusal(caller: &Caller, why: &str) -> Status {
 }
 
 pub(super) fn limited(caller: &Caller, what: &str) -> Status {
+    if let Some(Provisioning { prefix, .. }) = caller.provisioning() {
+        let why = format!("covers only the fleets that begin with {prefix}, and {what}");
+        return refusal(caller, &why);
+    }
     let fleets: Vec<&str> = caller.fleets().iter().map(|fleet| fleet.as_str()).collect();
     refusal(caller, &format!("covers only fleet {}, and {what}", fleets.join(", ")))
 }
@@ -313,6 +351,7 @@ impl<'a> Rights<'a> {
                 further: None,
                 scope: Cluster,
                 is_for_agents: false,
+                is_for_provisioners: false,
             };
         }
         let Some(name) = path.strip_prefix("/fleet.v1.") else {
@@ -325,6 +364,7 @@ impl<'a> Rights<'a> {
                 further: None,
                 scope: Listed,
                 is_for_agents: false,
+                is_for_provisioners: !roles.is_empty(),
             };
         };
         let row = RIGHTS.iter().find(|(method, ..)| *method == name);
@@ -344,14 +384,18 @@ impl<'a> Rights<'a> {
             && !matches!(action, "RetryTask" | "RetryTasks" | "CancelTasks")
             && !matches!(action, "ApproveTask" | "DeclineTask");
         let further = FURTHER.iter().find(|(start, _)| name.starts_with(start)).map(|it| it.1);
-        Self { action, audited, roles, further, scope, is_for_agents }
+        let is_for_provisioners = roles.iter().any(|role| matches!(role, Owner | Sender))
+            || roles.contains(&Deployer) && PROVISIONING.iter().any(|it| name.starts_with(it));
+        Self { action, audited, roles, further, scope, is_for_agents, is_for_provisioners }
     }
 
     fn obstacle(&self, caller: &Caller) -> Option<Obstacle> {
         if matches!(caller, Caller::Agent(_)) && !self.is_for_agents {
             return Some(Obstacle::IsAgent);
         }
-        if caller.role() != Admin && !self.roles.contains(&caller.role()) {
+        let role: GrantRole = caller.role();
+        let is_implied: bool = role == Admin || role == Provisioner && self.is_for_provisioners;
+        if !is_implied && !self.roles.contains(&role) {
             return Some(Obstacle::LacksRole);
         }
         if let Some(right) = self.further.filter(|right| !caller.may(*right)) {
@@ -370,8 +414,9 @@ impl<'a> Rights<'a> {
             }
             Obstacle::LacksRole => {
                 let role: &str = caller.role().as_str();
-                let needed: Vec<&str> =
-                    roles.iter().chain(&[Admin]).map(|it| it.as_str()).collect();
+                // A provisioner has fleets of its own, so that role is no way to these fleets.
+                let others = roles.iter().filter(|it| **it != Provisioner);
+                let needed: Vec<&str> = others.chain(&[Admin]).map(|it| it.as_str()).collect();
                 let why =
                     format!("has the role {role}, and {action} needs {}", needed.join(" or "));
                 refusal(caller, &why)
@@ -394,8 +439,7 @@ impl<'a> Rights<'a> {
         }
         let named: BTreeSet<&str> = subjects.iter().filter_map(|name| fleet_in(name)).collect();
         let is_covered = |id: &str| {
-            (id == "-" && self.scope == Listed)
-                || caller.fleets().iter().any(|it| it.as_str() == id)
+            (id == "-" && self.scope == Listed) || id.parse().is_ok_and(|it| caller.sees(&it))
         };
         match named.iter().find(|id| !is_covered(id)) {
             Some(other) => Err(limited(caller, &format!("the call names fleet {other:.60}"))),

@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     network::methods::{Answerer, Method},
-    proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT, STATED_IDS},
+    proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT, PROVISIONER, STATED_IDS},
 };
 
 /// Pause between two checks whether the caller of an open stream still has its rights.
@@ -85,7 +85,7 @@ impl Gate {
                 Some(AuditNote::new(&caller.name_with_person(), rights.action, &subjects, &fields));
         }
         if !ids.is_empty() {
-            Box::pin(self.check_ids(&caller, &ids)).await?;
+            Box::pin(self.check_ids(&caller, rights.action, &ids)).await?;
         }
         if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
             Box::pin(self.record(&caller, &note)).await?;
@@ -101,9 +101,14 @@ impl Gate {
         let by_admin: bool = caller.role() == GrantRole::Admin;
         let limited = caller.is_limited().then(|| caller.clone());
         let planned_at = planned_at(&request)?;
+        let provisioner = match &caller {
+            Caller::Grant(grant) if grant.provisioning.is_some() => Some(grant.unique_id()),
+            _ => None,
+        };
         let serve = move |request| {
             let call = BY_ADMIN.scope(by_admin, AUDIT.scope(RefCell::new(note), serve(request)));
             let call = PLANNED_AT.scope(planned_at, STATED_IDS.scope(ids, call));
+            let call = PROVISIONER.scope(provisioner, call);
             LIMITED_CALLER.scope(limited, OF_FLEET.scope(fleet, NAMESPACE.scope(namespace, call)))
         };
         self.deliver(caller, &path, visit, request, serve).await

@@ -17,6 +17,9 @@ use tonic::{Code, Status};
 
 use super::{admission::not_allowed, caller::Caller, gate::Gate};
 
+/// Methods that check the ids themselves, so that they can tell of a fleet that has a successor.
+const ENDING: [&str; 3] = ["DeleteFleet", "PurgeFleet", "WaitForPurge"];
+
 fn invalid(text: &str, why: &str) -> Status {
     invalid_field("ID_INVALID", IF_ID_HEADER, &format!("{text:.200}"), why)
 }
@@ -63,7 +66,10 @@ fn may_state(caller: &Caller, id: &UniqueId) -> bool {
     match &id.name {
         Named::Fleet(fleet) => caller.sees(fleet),
         Named::Agent(agent) => caller.sees(&agent.fleet),
-        Named::Grant(_) => caller.role() == GrantRole::Admin,
+        Named::Grant(grant) => match caller.provisioning() {
+            Some(limits) => limits.prefix.covers(grant.as_str()),
+            None => caller.role() == GrantRole::Admin,
+        },
     }
 }
 
@@ -71,9 +77,17 @@ impl Gate {
     /// Refuses a call if a successor has the name of a stated id.
     ///
     /// A free name passes, so that a caller can repeat a deletion and wait for its end.
-    pub(super) async fn check_ids(&self, caller: &Caller, ids: &[UniqueId]) -> Result<(), Status> {
+    pub(super) async fn check_ids(
+        &self,
+        caller: &Caller,
+        action: &str,
+        ids: &[UniqueId],
+    ) -> Result<(), Status> {
         if let Some(id) = ids.iter().find(|id| !may_state(caller, id)) {
             return Err(not_allowed(&format!("the caller's grant does not cover {}", id.name)));
+        }
+        if ENDING.contains(&action) {
+            return Ok(());
         }
         let Some((raft, leader)) = self.raft.as_ref().zip(self.leader.as_ref()) else {
             let why = format!("a worker cannot check {IF_ID_HEADER}: call a voter");

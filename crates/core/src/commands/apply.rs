@@ -75,7 +75,7 @@ pub fn apply_by(
     commands::check_not_purging(state, &command.operation)?;
     commands::check_not_suspended(state, &command.operation)?;
     if !command.by_admin {
-        commands::check_authority(state, &command.operation)?;
+        commands::check_authority(state, &command.operation, command.if_ids.first())?;
         if rules >= RULES_OF_SHARES {
             commands::check_port_share(state, &command.operation)?;
         }

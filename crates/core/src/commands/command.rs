@@ -28,6 +28,7 @@ pub struct Command {
     /// For a step of an apply, the revision at which the apply held its claims.
     pub planned_at: Option<Revision>,
     /// The fleets, agents and grants that must exist, so that a late call spares their successors.
+    /// The command of a provisioner names its grant first.
     pub if_ids: Vec<UniqueId>,
 }
 

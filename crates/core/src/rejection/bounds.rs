@@ -33,6 +33,8 @@ pub enum FleetRejection {
     },
     /// Only an admin may take this action, which is given in words.
     NeedsAdmin(String),
+    /// The grant of a provisioner does not allow this action, which is given in words.
+    BeyondGrant(String),
     /// The caller is no admin, and has added or changed this plain route.
     PlainRoute(String),
     /// An agent would get this key of a route.
@@ -69,6 +71,7 @@ impl FleetRejection {
             Self::Exceeded { .. } => (Kind::ResourceExhausted, "BOUND_EXCEEDED"),
             Self::ShareUsed { .. } => (Kind::ResourceExhausted, "LIMIT_REACHED"),
             Self::NeedsAdmin(_) => (Kind::PermissionDenied, "BOUND_NEEDS_ADMIN"),
+            Self::BeyondGrant(_) => (Kind::PermissionDenied, "BEYOND_GRANT"),
             Self::PlainRoute(_) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::KeyExposed(_) => (Kind::FailedPrecondition, "BOUND_KEY_EXPOSED"),
             Self::Overtaken => (Kind::Aborted, "APPLY_OVERTAKEN"),
@@ -96,6 +99,10 @@ impl FleetRejection {
             Self::NeedsAdmin(action) => {
                 format!("only an admin may {action}, because of the bounds of fleet {fleet}")
             }
+            Self::BeyondGrant(action) => format!(
+                "this provisioner may not {action}: stay within the limits that `fleet-cluster \
+                 access whoami` shows, or ask an admin for another grant"
+            ),
             Self::PlainRoute(name) => format!(
                 "only an admin may set the route {name} of fleet {fleet}, because `api: http` and \
                  `api: tcp` can reach every server that the node reaches"

@@ -33,9 +33,9 @@ fn usage_of<'a>(
 }
 
 fn is_more_than_claim(tenancy: &Tenancy) -> bool {
-    tenancy.claim.since.0 == 0
-        || *tenancy
-            != Tenancy { claim: tenancy.claim.clone(), ..Tenancy::new(tenancy.fleet.clone()) }
+    let Tenancy { fleet, claim, is_prepared, endings, .. } = tenancy.clone();
+    let is_noted: bool = claim.since.0 > 0 || is_prepared;
+    !is_noted || *tenancy != Tenancy { claim, is_prepared, endings, ..Tenancy::new(fleet) }
 }
 
 /// Returns the name that remaining records use for a purged fleet, such as `shop-purged-17`.
@@ -135,6 +135,15 @@ impl State {
             purge += 1;
         }
         purge
+    }
+
+    /// Returns the name that has the usage which a purge has left; none without usage.
+    pub fn billed_as(&self, fleet: &FleetName, purge: u64) -> Option<FleetName> {
+        Some(archive_name(fleet, purge)).filter(|archive| self.has_usage_of(archive))
+    }
+
+    fn has_usage_of(&self, fleet: &FleetName) -> bool {
+        usage_of(self.usage(), fleet).chain(usage_of(self.monthly_usage(), fleet)).next().is_some()
     }
 
     /// Returns whether a fleet is being purged.
@@ -241,8 +250,7 @@ impl State {
         homes.next().is_some_and(|(agent, _)| agent.fleet == *fleet)
             || self.task_counts().contains_key(fleet)
             || self.suspension(fleet).is_some()
-            || usage_of(self.usage(), fleet).next().is_some()
-            || usage_of(self.monthly_usage(), fleet).next().is_some()
+            || self.has_usage_of(fleet)
     }
 
     /// Returns whether the callers or the routes of any fleet name this fleet.

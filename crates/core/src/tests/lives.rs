@@ -46,6 +46,7 @@ pub(super) fn grant(fleet: &FleetName, name: &str, id: u64) -> CreateGrant {
         may: Vec::new(),
         invitation_sha256: None,
         fleets: vec![fleet.clone()],
+        provisioning: None,
         expires: None,
         created: Timestamp(0),
     };
@@ -280,6 +281,19 @@ fn an_adoption_brings_secrets_but_no_grant_whichever_release_deleted_the_fleet()
         cluster.run(create(true)).unwrap();
         assert_eq!(cluster.state.fleet_secrets(&fleet(0)).count(), 1);
         assert!(cluster.state.grants().keys().map(fleet_types::GrantName::as_str).eq(["second"]));
+    }
+}
+
+#[test]
+fn a_secret_or_grant_of_an_earlier_release_counts_as_remains() {
+    // Releases before 0.6.0 left no mark of a deletion, so the state looks just like this.
+    for left in [secret(&fleet(0), "key"), Operation::CreateGrant(grant(&fleet(0), "old", 1))] {
+        let mut cluster = Cluster::new(13);
+        cluster.run(left).unwrap();
+        cluster.rules = RULES;
+        cluster.run(secret(&fleet(0), "of-the-next")).unwrap();
+        assert_eq!(cluster.run(create(false)), Err("FLEET_HAS_REMAINS"));
+        cluster.run(create(true)).unwrap();
     }
 }
 

@@ -296,7 +296,7 @@ fn change_of_notifier(name: u8, change: u8) -> Operation {
     let told = vec![ToldProblem { reason, subject, title, since: NOW, told: NOW }];
     match change {
         0 => Operation::DeleteNotifier(DeleteNotifier { name }),
-        1 => Operation::RecordTold(RecordTold { name, salt, told }),
+        1 => Operation::RecordTold(RecordTold { name, salt, told, delivered: Vec::new() }),
         _ => {
             let notifier = Notifier {
                 name,
@@ -305,6 +305,7 @@ fn change_of_notifier(name: u8, change: u8) -> Operation {
                 sealed: vec![2],
                 created: NOW,
                 told: Vec::new(),
+                feed: None,
             };
             Operation::CreateNotifier(CreateNotifier { notifier })
         }
@@ -738,6 +739,7 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
         }
         Step::Grant { name, ttl_ms } => {
             let grant = Grant {
+                provisioning: None,
                 name: format!("g{name}").parse().unwrap(),
                 id: format!("{number:012x}").parse().unwrap(),
                 secret_sha256: [7; 32],

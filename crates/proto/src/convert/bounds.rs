@@ -42,7 +42,8 @@ pub fn default_limits(limits: ResourceLimits) -> Option<v1::DefaultLimits> {
     (limits != ResourceLimits::default()).then_some(shown)
 }
 
-pub(super) fn show(bounds: &Bounds) -> v1::FleetBounds {
+/// Returns bounds as an API message.
+pub fn show(bounds: &Bounds) -> v1::FleetBounds {
     v1::FleetBounds {
         agents: bounds.agents,
         memory_bytes: bounds.memory_bytes,

@@ -3721,7 +3721,7 @@ pub struct GrantRecord {
     /// SHA-256 of the token's secret.
     #[prost(bytes = "vec", tag = "3")]
     pub secret_sha256: ::prost::alloc::vec::Vec<u8>,
-    /// Role: 1 viewer, 2 caller, 3 operator, 4 deployer, 5 admin, 6 owner.
+    /// Role: 1 viewer, 2 caller, 3 operator, 4 deployer, 5 admin, 6 owner, 7 provisioner.
     #[prost(uint32, tag = "4")]
     pub role: u32,
     /// Fleets to which the rights are limited; empty for the whole cluster.
@@ -3749,6 +3749,9 @@ pub struct GrantRecord {
     /// True from a restore of the cluster until an admin confirms the grant. Since rules 14.
     #[prost(bool, tag = "1427")]
     pub is_unconfirmed: bool,
+    /// The limits of a provisioner; absent for other roles. Since rules 14.
+    #[prost(message, optional, tag = "1421")]
+    pub provisioning: ::core::option::Option<Provisioning>,
 }
 impl ::prost::Name for GrantRecord {
     const NAME: &'static str = "GrantRecord";
@@ -3758,6 +3761,32 @@ impl ::prost::Name for GrantRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.GrantRecord".into()
+    }
+}
+/// The limits of a provisioner.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Provisioning {
+    /// Beginning of the names of its fleets and grants.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Most fleets with the prefix.
+    #[prost(uint32, tag = "2")]
+    pub fleets: u32,
+    /// The widest bounds of each fleet.
+    #[prost(message, optional, tag = "3")]
+    pub bounds: ::core::option::Option<Bounds>,
+    /// The addresses that routes may name.
+    #[prost(string, repeated, tag = "4")]
+    pub provider_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Provisioning {
+    const NAME: &'static str = "Provisioning";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Provisioning".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Provisioning".into()
     }
 }
 /// The caller and the content of a call, without values.
@@ -4087,6 +4116,13 @@ pub struct NotifierRecord {
     /// The only fleet whose problems the target hears; empty for the whole cluster.
     #[prost(string, tag = "830")]
     pub fleet: ::prost::alloc::string::String,
+    /// Absent unless the target hears of the lives of fleets. Since rules 14.
+    #[prost(message, optional, tag = "831")]
+    pub feed: ::core::option::Option<Feed>,
+    /// Only in the command `record_told`: numbers of the news that the target has accepted. Since
+    /// rules 14.
+    #[prost(uint64, repeated, tag = "832")]
+    pub delivered: ::prost::alloc::vec::Vec<u64>,
 }
 impl ::prost::Name for NotifierRecord {
     const NAME: &'static str = "NotifierRecord";
@@ -4096,6 +4132,58 @@ impl ::prost::Name for NotifierRecord {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.NotifierRecord".into()
+    }
+}
+/// The news about the lives of fleets that a target has yet to accept.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Feed {
+    /// Beginning of the names of the fleets; empty for all fleets.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    /// Number of the latest news.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// The news, the oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub pending: ::prost::alloc::vec::Vec<FleetNews>,
+}
+impl ::prost::Name for Feed {
+    const NAME: &'static str = "Feed";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Feed".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Feed".into()
+    }
+}
+/// A step in the life of a fleet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FleetNews {
+    /// Number of the news within its feed.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    /// Name of the fleet.
+    #[prost(string, tag = "2")]
+    pub fleet: ::prost::alloc::string::String,
+    /// Unique id of the fleet; empty if it is not known.
+    #[prost(string, tag = "3")]
+    pub unique_id: ::prost::alloc::string::String,
+    /// The step: 1 ready, 2 suspended, 3 resumed, 4 purged.
+    #[prost(uint32, tag = "4")]
+    pub step: u32,
+    /// Time of the step, in milliseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub at_ms: u64,
+}
+impl ::prost::Name for FleetNews {
+    const NAME: &'static str = "FleetNews";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.FleetNews".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.FleetNews".into()
     }
 }
 /// An open problem that a target has heard of.
@@ -4334,6 +4422,12 @@ pub struct TenancyRecord {
     /// Unique id of the deleted fleet whose remains the name has; empty for none. Since rules 14.
     #[prost(string, tag = "1420")]
     pub left_by: ::prost::alloc::string::String,
+    /// True if the secrets of the name await its next fleet. Since rules 14.
+    #[prost(bool, tag = "1421")]
+    pub is_prepared: bool,
+    /// The latest deletions and purges, the oldest first. Since rules 14.
+    #[prost(message, repeated, tag = "1422")]
+    pub endings: ::prost::alloc::vec::Vec<Ending>,
     /// The blocks, opt-outs and ended links of the fleet's bots, the oldest first. Since rules 14.
     #[prost(message, repeated, tag = "1427")]
     pub protections: ::prost::alloc::vec::Vec<Protection>,
@@ -4375,6 +4469,35 @@ impl ::prost::Name for Protection {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Protection".into()
+    }
+}
+/// The result of a deletion or a purge.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ending {
+    /// Unique id of the fleet; empty if it is not known.
+    #[prost(string, tag = "1")]
+    pub unique_id: ::prost::alloc::string::String,
+    /// Revision of the command.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// Number of the purge; 0 for a deletion.
+    #[prost(uint64, tag = "3")]
+    pub purge: u64,
+    /// The grants that have lost the fleet.
+    #[prost(string, repeated, tag = "4")]
+    pub grants: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The secrets that the fleet had.
+    #[prost(string, repeated, tag = "5")]
+    pub secrets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Ending {
+    const NAME: &'static str = "Ending";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Ending".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Ending".into()
     }
 }
 /// One id of a guest whom a bot has erased.

@@ -1169,8 +1169,9 @@ pub struct Fleet {
     pub trials_ignore_chats: bool,
     /// The most that the fleet may use; absent for a fleet without bounds.
     ///
-    /// With bounds, only an admin may delete the fleet, or change `bounds`, `models`, the secrets of
-    /// routes, `prices` and the budgets. An update removes the bounds only if its mask names `bounds`.
+    /// With bounds, only an admin may delete the fleet. Only an admin or a provisioner may change
+    /// `bounds`, `models`, the secrets of routes, `prices` and the budgets. An update removes the bounds
+    /// only if its mask names `bounds`.
     #[prost(message, optional, tag = "450")]
     pub bounds: ::core::option::Option<FleetBounds>,
     /// Network of an agent without own `network`. Default: NETWORK_ALL, but at most
@@ -1475,7 +1476,7 @@ pub struct DeleteFleetResponse {
     /// Ids of the fleet's secrets, which are still stored.
     #[prost(string, repeated, tag = "2")]
     pub secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Ids of the grants that have lost the fleet. Empty in the response to a repeated request.
+    /// Ids of the grants that have lost the fleet.
     #[prost(string, repeated, tag = "1420")]
     pub ended_grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1706,10 +1707,10 @@ pub struct PurgeFleetResponse {
     /// Names of the nodes that will erase their files when they return.
     #[prost(string, repeated, tag = "4")]
     pub down_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Ids of the grants that lose the fleet. Empty in the response to a repeated request.
+    /// Ids of the grants that lose the fleet.
     #[prost(string, repeated, tag = "5")]
     pub grant_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Ids of the secrets that are erased. Empty in the response to a repeated request.
+    /// Ids of the secrets that are erased.
     #[prost(string, repeated, tag = "6")]
     pub secret_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Id under which UsageService lists the fleet's usage once the purge is done; empty without usage.
@@ -19802,8 +19803,8 @@ pub struct UpdateFleetAndAgentsRequest {
     /// UPDATE_AMBIGUOUS if it would erase a value by leaving the value out.
     #[prost(uint32, tag = "700")]
     pub api_version: u32,
-    /// If true, the server changes nothing, and only checks whether the agents would be within
-    /// `fleet.bounds` once all changes have finished. `agents` may then name new agents, too.
+    /// If true, the server changes nothing, and holds the agents to `fleet.bounds` only as they are
+    /// once all changes have finished. `agents` may then name new agents, too.
     #[prost(bool, tag = "1420")]
     pub check_end_state: bool,
     /// For `check_end_state`: last parts of the names of the agents that will be deleted.
@@ -19844,6 +19845,10 @@ pub struct UpdateFleetAndAgentsResponse {
     /// stated `api_version`.
     #[prost(string, repeated, tag = "1200")]
     pub kept_fields: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For `check_end_state`: the amounts that the fleet needs if all agents change and the new ones
+    /// are created, before any agent is deleted.
+    #[prost(message, optional, tag = "1201")]
+    pub peak: ::core::option::Option<FleetBounds>,
 }
 impl ::prost::Name for UpdateFleetAndAgentsResponse {
     const NAME: &'static str = "UpdateFleetAndAgentsResponse";
@@ -26925,6 +26930,34 @@ pub mod event_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The limits of a grant with the role provisioner.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Provisioning {
+    /// Beginning of the names of its fleets, and of the grants that it makes, such as "shop-": at most
+    /// 20 characters, of which the last is "-". Required.
+    #[prost(string, tag = "1")]
+    pub fleet_prefix: ::prost::alloc::string::String,
+    /// Most fleets with that prefix. Required.
+    #[prost(uint32, tag = "2")]
+    pub fleets: u32,
+    /// The widest bounds that the holder may give a fleet. Each of its fleets must have bounds.
+    #[prost(message, optional, tag = "3")]
+    pub bounds: ::core::option::Option<FleetBounds>,
+    /// The values that `url` and `proxy` of a route may have: at most 32, of 2,048 bytes each.
+    #[prost(string, repeated, tag = "4")]
+    pub provider_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Provisioning {
+    const NAME: &'static str = "Provisioning";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Provisioning".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Provisioning".into()
+    }
+}
 /// A grant without its token. The server sets all fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -26935,7 +26968,8 @@ pub struct Grant {
     /// The holder's rights.
     #[prost(enumeration = "GrantRole", tag = "2")]
     pub role: i32,
-    /// Ids of the fleets to which the rights are limited. Empty for the whole cluster.
+    /// Ids of the fleets to which the rights are limited. Empty for the whole cluster. A provisioner
+    /// has one pattern here, such as "shop-\*".
     #[prost(string, repeated, tag = "3")]
     pub fleet_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Time at which the grant expires. Absent if it never expires.
@@ -26964,6 +26998,9 @@ pub struct Grant {
     /// True from a restore of the cluster until ConfirmGrant. The grant does not work meanwhile.
     #[prost(bool, tag = "1427")]
     pub unconfirmed: bool,
+    /// The limits of a provisioner. Absent for other roles.
+    #[prost(message, optional, tag = "1421")]
+    pub provisioning: ::core::option::Option<Provisioning>,
 }
 impl ::prost::Name for Grant {
     const NAME: &'static str = "Grant";
@@ -26988,7 +27025,7 @@ pub struct CreateGrantRequest {
     /// Ids of the fleets to which the rights are limited, such as "shop"; at most 64.
     ///
     /// The fleets need not exist. Empty for the whole cluster, as the role admin requires. The role
-    /// owner needs a fleet.
+    /// owner needs a fleet, and the role provisioner takes none.
     #[prost(string, repeated, tag = "3")]
     pub fleet_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Lifetime, from a second to ten years. Default: 90 days.
@@ -27000,8 +27037,8 @@ pub struct CreateGrantRequest {
     /// Idempotency key. A retry with the same key returns the same token.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
-    /// Further rights of an owner or a deployer: "conversations" for the chats of guests, "edit" for
-    /// the form of a bot, and "approve" for held tasks. An admin has all.
+    /// Further rights of an owner, a deployer or a provisioner: "conversations" for the chats of
+    /// guests, "edit" for the form of a bot, and "approve" for held tasks. An admin has all.
     #[prost(string, repeated, tag = "830")]
     pub may: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// If true, the response has an invitation for AcceptInvitation in place of the token.
@@ -27018,6 +27055,9 @@ pub struct CreateGrantRequest {
     /// sessions. The earlier token stops working. Otherwise a grant begins without tasks and sessions.
     #[prost(bool, tag = "1420")]
     pub renew: bool,
+    /// The limits of a provisioner. Required for that role, and refused for others.
+    #[prost(message, optional, tag = "1421")]
+    pub provisioning: ::core::option::Option<Provisioning>,
 }
 impl ::prost::Name for CreateGrantRequest {
     const NAME: &'static str = "CreateGrantRequest";
@@ -27306,6 +27346,9 @@ pub enum GrantRole {
     /// Chats with the agents of some fleets, links their channels, admits persons, starts and stops the
     /// agents, and reads their logs, tasks and usage. Runs no command, and changes no definition.
     Owner = 6,
+    /// Creates, bounds, suspends, exports and purges the fleets with a prefix, and gives their owners
+    /// and callers grants, within the grant's `provisioning`.
+    Provisioner = 7,
 }
 impl GrantRole {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -27321,6 +27364,7 @@ impl GrantRole {
             Self::Deployer => "GRANT_ROLE_DEPLOYER",
             Self::Admin => "GRANT_ROLE_ADMIN",
             Self::Owner => "GRANT_ROLE_OWNER",
+            Self::Provisioner => "GRANT_ROLE_PROVISIONER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -27333,6 +27377,7 @@ impl GrantRole {
             "GRANT_ROLE_DEPLOYER" => Some(Self::Deployer),
             "GRANT_ROLE_ADMIN" => Some(Self::Admin),
             "GRANT_ROLE_OWNER" => Some(Self::Owner),
+            "GRANT_ROLE_PROVISIONER" => Some(Self::Provisioner),
             _ => None,
         }
     }
@@ -27433,7 +27478,7 @@ pub mod grant_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates a grant. Needs the role admin.
+        /// Creates a grant. Needs the role admin or provisioner.
         ///
         /// Only the response contains the token; the cluster cannot show the token later.
         pub async fn create_grant(
@@ -27489,7 +27534,7 @@ pub mod grant_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Lists all grants, without their tokens. Needs the role admin.
+        /// Lists grants, without their tokens. Needs the role admin or provisioner.
         pub async fn list_grants(
             &mut self,
             request: impl tonic::IntoRequest<super::ListGrantsRequest>,
@@ -27515,7 +27560,8 @@ pub mod grant_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Revokes a grant, and ends the streams that its holder has open. Needs the role admin.
+        /// Revokes a grant, and ends the streams that its holder has open. Needs the role admin or
+        /// provisioner.
         pub async fn revoke_grant(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeGrantRequest>,
@@ -27640,7 +27686,7 @@ pub mod grant_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with GrantServiceServer.
     #[crate::service]
     pub trait GrantService: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates a grant. Needs the role admin.
+        /// Creates a grant. Needs the role admin or provisioner.
         ///
         /// Only the response contains the token; the cluster cannot show the token later.
         async fn create_grant(
@@ -27660,7 +27706,7 @@ pub mod grant_service_server {
             tonic::Response<super::AcceptInvitationResponse>,
             tonic::Status,
         >;
-        /// Lists all grants, without their tokens. Needs the role admin.
+        /// Lists grants, without their tokens. Needs the role admin or provisioner.
         async fn list_grants(
             &self,
             request: tonic::Request<super::ListGrantsRequest>,
@@ -27668,7 +27714,8 @@ pub mod grant_service_server {
             tonic::Response<super::ListGrantsResponse>,
             tonic::Status,
         >;
-        /// Revokes a grant, and ends the streams that its holder has open. Needs the role admin.
+        /// Revokes a grant, and ends the streams that its holder has open. Needs the role admin or
+        /// provisioner.
         async fn revoke_grant(
             &self,
             request: tonic::Request<super::RevokeGrantRequest>,
@@ -30763,9 +30810,30 @@ pub struct Notifier {
     /// The only fleet whose problems the target hears: "fleets/{fleet}". Empty for the whole cluster.
     #[prost(string, tag = "6")]
     pub fleet: ::prost::alloc::string::String,
+    /// Present if the target hears of the lives of fleets, and of no problems.
+    #[prost(message, optional, tag = "7")]
+    pub lifecycle: ::core::option::Option<notifier::Lifecycle>,
 }
 /// Nested message and enum types in `Notifier`.
 pub mod notifier {
+    /// The fleets of which a target hears when they are ready, suspended, resumed and purged.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+    pub struct Lifecycle {
+        /// Beginning of their names, as in Provisioning. Empty for all fleets.
+        #[prost(string, tag = "1")]
+        pub fleet_prefix: ::prost::alloc::string::String,
+    }
+    impl ::prost::Name for Lifecycle {
+        const NAME: &'static str = "Lifecycle";
+        const PACKAGE: &'static str = "fleet.v1";
+        fn full_name() -> ::prost::alloc::string::String {
+            "fleet.v1.Notifier.Lifecycle".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/fleet.v1.Notifier.Lifecycle".into()
+        }
+    }
     /// The kind of a target.
     #[derive(
         Clone,
@@ -30876,6 +30944,9 @@ pub struct CreateNotifierRequest {
     /// The only fleet whose problems the target hears: "fleets/{fleet}". Empty for the whole cluster.
     #[prost(string, tag = "4")]
     pub fleet: ::prost::alloc::string::String,
+    /// If present, the target hears of the lives of fleets, and of no problems. Excludes `fleet`.
+    #[prost(message, optional, tag = "5")]
+    pub lifecycle: ::core::option::Option<notifier::Lifecycle>,
 }
 impl ::prost::Name for CreateNotifierRequest {
     const NAME: &'static str = "CreateNotifierRequest";
@@ -34407,7 +34478,7 @@ impl ::prost::Name for WaitForPurgeRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct WaitForPurgeResponse {
-    /// The result, without grants and secrets.
+    /// The result. It names grants and secrets only if the call states the id of the fleet.
     #[prost(message, optional, tag = "1")]
     pub purge: ::core::option::Option<PurgeFleetResponse>,
 }

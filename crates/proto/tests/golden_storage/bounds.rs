@@ -23,6 +23,8 @@ pub fn record() -> Record {
         suspension: None,
         billed_as: "shop-purged-3".parse().ok(),
         left_by: None,
+        is_prepared: false,
+        endings: Vec::new(),
     })
 }
 

@@ -29,6 +29,7 @@ pub fn grant() -> Grant {
         may: Vec::new(),
         invitation_sha256: None,
         fleets: vec!["shop".parse().unwrap()],
+        provisioning: None,
         expires: Some(Timestamp(99)),
         created: Timestamp(5),
     }
@@ -66,11 +67,12 @@ fn models() -> Models {
     Models { routes: routes.into(), tokens_per_day: 9_000, ..Models::default() }
 }
 
-fn notifier() -> Notifier {
+pub fn notifier() -> Notifier {
     let (reason, subject, title) = ("NODE_FENCED".into(), "nodes/5".into(), "n2 is lost".into());
     Notifier {
         name: "phone".parse().unwrap(),
         fleet: None,
+        feed: None,
         salt: vec![5; 32],
         sealed: vec![6; 20],
         created: Timestamp(7),
@@ -146,7 +148,7 @@ pub fn operations() -> Vec<Op> {
     let of_notifiers = [
         Op::CreateNotifier(CreateNotifier { notifier: notifier() }),
         Op::DeleteNotifier(DeleteNotifier { name: name.clone() }),
-        Op::RecordTold(RecordTold { name, salt, told }),
+        Op::RecordTold(RecordTold { name, salt, told, delivered: Vec::new() }),
         Op::RecordOutage(fleet_core::commands::RecordOutage {
             ended: Timestamp(200_000),
             length_ms: 120_000,

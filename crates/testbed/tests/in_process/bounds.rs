@@ -271,6 +271,7 @@ fn a_purge_waits_for_an_absent_node_and_the_next_fleet_has_a_fresh_budget() {
         bed.create_agent("f/a").await;
         bed.bring("f/a", 1).await;
         assert_eq!((calls("f").await, calls(&done.usage_fleet_id).await), (0, 1));
+        assert_eq!(progress().await.unwrap(), done, "a repeat names the last bill");
         call().await.json(200);
         assert_eq!(
             why(bed.tasks().get_task(v1::GetTaskRequest { name: task }).await),

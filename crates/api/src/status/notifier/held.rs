@@ -58,7 +58,13 @@ impl Asked {
                 let text =
                     guests::approval_needed(&what, &subject, api.domain_host(state).as_deref());
                 let since: String = timestamp(asked).to_string();
-                notes.push(Note { reason: REASON, subject: subject.clone(), since, text });
+                notes.push(Note {
+                    reason: REASON,
+                    subject: subject.clone(),
+                    since,
+                    text,
+                    life: None,
+                });
             }
             let reason: String = REASON.into();
             let title: String = String::new();

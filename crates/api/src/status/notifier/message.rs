@@ -38,6 +38,16 @@ pub(super) struct Note {
     /// Tells two notes about one subject apart.
     pub(super) since: String,
     pub(super) text: String,
+    #[serde(flatten)]
+    pub(super) life: Option<Life>,
+}
+
+/// The further fields of a note about the life of a fleet.
+#[derive(serde::Serialize)]
+pub(super) struct Life {
+    pub(super) unique_id: String,
+    /// Orders the notes of one notifier, and tells two notes with the same time apart.
+    pub(super) sequence: u64,
 }
 
 /// Cuts a text to a length in units of UTF-16, in which chat services count.
@@ -137,8 +147,11 @@ impl Message {
         // A receiver that drops repeated ids must still hear of a further failure.
         let latest: String =
             self.open.iter().filter_map(|it| it.last_time).map(|it| it.to_string()).collect();
-        let notes =
+        let mut notes =
             String::from_iter(self.notes.iter().flat_map(|it| [it.subject.as_str(), &it.since]));
+        notes.extend(
+            self.notes.iter().filter_map(|it| Some(it.life.as_ref()?.sequence.to_string())),
+        );
         let id =
             const_hex::encode(&Sha256::digest(format!("{identities:?}{salt}{latest}{notes}"))[..8]);
         let mut body = json!({

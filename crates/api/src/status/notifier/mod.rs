@@ -5,6 +5,7 @@
 //! - `outages.rs` tells of a time without a majority, meanwhile and afterwards.
 //! - `waiting.rs` tells of guests who wait for a person.
 //! - `held.rs` tells of tasks that wait for an approval.
+//! - `lifecycle.rs` tells a back end of the steps in the lives of its fleets.
 //! - `results.rs` passes the results of tasks on, also to conversations.
 //! - `message.rs` writes a message in the format of a target.
 //! - `delivery.rs` sends a message, and remembers the result.
@@ -13,6 +14,7 @@
 mod delivery;
 mod endings;
 mod held;
+mod lifecycle;
 mod message;
 pub(super) mod news;
 mod outages;
@@ -25,7 +27,7 @@ use fleet_control::auth::sealing::{Sealed, hide_target, open_target, seal_target
 use fleet_core::{
     Operation, Rejection, State,
     commands::{CreateNotifier, DeleteNotifier},
-    model::{Notifier, ToldProblem},
+    model::{Feed, Notifier, ToldProblem},
 };
 use fleet_proto::{
     convert::api::timestamp,
@@ -86,6 +88,21 @@ fn parse_fleet(fleet: &str, target: &NotifierTarget) -> Result<Option<FleetName>
     (!fleet.is_empty()).then(|| resource::parse_fleet("fleet", fleet)).transpose()
 }
 
+/// Reads the feed of a new notifier; none for a notifier of problems.
+fn parse_feed(request: &CreateNotifierRequest, kind: Kind) -> Result<Option<Box<Feed>>, Status> {
+    let Some(v1::notifier::Lifecycle { fleet_prefix: text }) = &request.lifecycle else {
+        return Ok(None);
+    };
+    if kind != Kind::Webhook || !request.fleet.is_empty() {
+        let why = "only a webhook without `fleet` hears of the lives of fleets";
+        return Err(invalid_field("NOTIFIER_INVALID", "lifecycle", "", why));
+    }
+    let invalid =
+        |why: String| invalid_field("NOTIFIER_INVALID", "lifecycle.fleet_prefix", text, why);
+    let prefix = (!text.is_empty()).then(|| text.parse().map_err(invalid)).transpose()?;
+    Ok(Some(Box::new(Feed { prefix, ..Feed::default() })))
+}
+
 fn parse_id(field: &str, id: &str) -> Result<NotifierName, Status> {
     id.parse().map_err(|error| invalid_field("INVALID_NAME", field, id, error))
 }
@@ -105,6 +122,9 @@ impl Api {
         v1::Notifier {
             name: format!("notifiers/{}", notifier.name),
             fleet: notifier.fleet.as_ref().map(resource::fleet).unwrap_or_default(),
+            lifecycle: notifier.feed.as_ref().map(|feed| v1::notifier::Lifecycle {
+                fleet_prefix: feed.prefix.as_ref().map(ToString::to_string).unwrap_or_default(),
+            }),
             kind: open_target(&self.secrets.sealing, notifier).map_or(0, |it| it.kind),
             create_time: Some(timestamp(notifier.created)),
             success_time: latest.success.map(timestamp),
@@ -136,6 +156,7 @@ impl NotifierService for Api {
         let target = request.target.take().unwrap_or_default();
         check(&target)?;
         let fleet = parse_fleet(&request.fleet, &target)?;
+        let feed = parse_feed(&request, target.kind())?;
         let root = &self.secrets.agent_token_key;
         request.target = Some(hide_target(root, &target));
         if !self.is_done(&request.request_id, &request).await? {
@@ -150,6 +171,7 @@ impl NotifierService for Api {
                 sealed,
                 created: Timestamp(0),
                 told: Vec::new(),
+                feed,
             };
             self.send_test(&notifier).await.inspect_err(|_| self.deliveries.forget(&name))?;
             let operation = Operation::CreateNotifier(CreateNotifier { notifier });

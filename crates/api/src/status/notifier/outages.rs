@@ -6,14 +6,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use fleet_control::{auth::sealing::open_target, lease, network::reachability};
+use fleet_control::{lease, network::reachability};
 use fleet_core::{
     Node, State,
     model::{Notifier, Outage, ToldProblem},
 };
 use fleet_proto::{
     convert::{api::timestamp, placement},
-    v1::{Problem, notifier::Kind, problem::Severity},
+    v1::{Problem, problem::Severity},
 };
 use fleet_raft::RaftStatus;
 use fleet_runtime::{Timers, clock};
@@ -168,10 +168,7 @@ async fn tell_until_over(
     // Owners get no alarm, because it names nodes, and their bots may be running.
     let mut notifiers: Vec<Notifier> = api.raft.read(|it| it.notifiers_of(None).cloned().collect());
     // A call of a heartbeat's address would say that all is well.
-    notifiers.retain(|notifier| {
-        open_target(&api.secrets.sealing, notifier)
-            .is_some_and(|target| target.kind() != Kind::Heartbeat)
-    });
+    notifiers.retain(|notifier| api.takes_texts(notifier));
     let newest = |state: &State| {
         state.outages_since(Timestamp(0)).find(|it| is_reported(it, timers.notify_after_ms))
     };

@@ -55,9 +55,11 @@ enum Miss {
 }
 
 impl Api {
-    /// Returns whether a notifier takes texts, which a heartbeat does not.
+    /// Returns whether a notifier takes texts, which a heartbeat and a feed do not.
     pub(crate) fn takes_texts(&self, notifier: &Notifier) -> bool {
-        open_target(&self.secrets.sealing, notifier).is_some_and(|it| it.kind() != Kind::Heartbeat)
+        notifier.feed.is_none()
+            && open_target(&self.secrets.sealing, notifier)
+                .is_some_and(|it| it.kind() != Kind::Heartbeat)
     }
 
     fn notifier_for(&self, name: &NotifierName, fleet: &FleetName) -> Option<Notifier> {
@@ -148,6 +150,7 @@ impl Api {
                     subject: resource::task(fleet, task.id),
                     since: timestamp(task.ended).to_string(),
                     text: format!("{}: {text}", task.agent),
+                    life: None,
                 };
                 let message = Message { notes: vec![note], ..self.message(Vec::new(), Vec::new()) };
                 let sent = self.deliveries.send(&self.secrets.sealing, &notifier, &message).await;

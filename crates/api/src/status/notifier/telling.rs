@@ -111,7 +111,8 @@ async fn record(api: &Api, notifier: &Notifier, reports: &Reports, heard: &Heard
         .take(STORED_MAX)
         .cloned()
         .collect();
-    let record = RecordTold { name: notifier.name.clone(), salt: notifier.salt.clone(), told };
+    let (name, salt) = (notifier.name.clone(), notifier.salt.clone());
+    let record = RecordTold { name, salt, told, delivered: Vec::new() };
     if let Err(status) = api.proposer.submit(Operation::RecordTold(record)).await {
         tracing::debug!(%status, "the next leader may repeat a notification");
     }
@@ -192,6 +193,7 @@ async fn serve(api: Arc<Api>, notifier: Notifier, timers: Timers) {
         Some(Kind::Heartbeat) => {
             beat(&api, &notifier, Duration::from_millis(patience.after_ms)).await
         }
+        _ if notifier.feed.is_some() => super::lifecycle::tell(&api, &notifier).await,
         _ => tell(&api, notifier, patience, &timers).await,
     }
 }

@@ -137,6 +137,7 @@ impl Heard {
                 subject: subject.clone(),
                 since: timestamp(since).to_string(),
                 text,
+                life: None,
             });
             told.push(ToldProblem {
                 reason: REASON.into(),

@@ -9,7 +9,7 @@ use fleet_types::{
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{Fleet, Models, Shared, Wants},
+    model::{Fleet, LifeStep, Models, Shared, Wants},
     rejection::Rejection,
     rules::{RULES_OF_CLAIMS, RULES_OF_LIVES, RULES_OF_SEPARATE_CHANGES, needed_if},
     state::State,
@@ -121,4 +121,5 @@ pub(crate) fn make(state: &mut State, context: Context, op: &CreateFleet) {
         state.adopt_remains(&op.fleet);
     }
     state.put_fleet(fleet);
+    state.announce(&op.fleet, LifeStep::Ready, at);
 }

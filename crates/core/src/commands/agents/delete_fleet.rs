@@ -40,6 +40,9 @@ impl Apply for DeleteFleet {
         if state.fleet_agents(&self.fleet).next().is_some() {
             return Err(Rejection::FleetNotEmpty(self.fleet.clone()));
         }
+        if context.rules >= RULES_OF_LIVES {
+            state.note_ending(&self.fleet, 0, context.revision);
+        }
         keep_asked_values(state, &self.fleet, context.revision);
         state.remove_fleet(&self.fleet);
         state.remove_bundles(&self.fleet);

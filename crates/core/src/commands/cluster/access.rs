@@ -34,7 +34,7 @@ pub struct CreateGrant {
 
 impl Apply for CreateGrant {
     fn min_rules(&self) -> u32 {
-        needed_if(self.renews, RULES_OF_LIVES)
+        needed_if(self.renews || self.grant.provisioning.is_some(), RULES_OF_LIVES)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

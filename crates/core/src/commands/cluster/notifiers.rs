@@ -11,6 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Notifier, ToldProblem},
     rejection::Rejection,
+    rules::{RULES_OF_LIVES, needed_if},
     state::State,
 };
 
@@ -22,6 +23,10 @@ pub struct CreateNotifier {
 }
 
 impl Apply for CreateNotifier {
+    fn min_rules(&self) -> u32 {
+        needed_if(self.notifier.feed.is_some(), RULES_OF_LIVES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         state.check_new_notifier(&self.notifier.name, self.notifier.fleet.as_ref())?;
         state.put_notifier(Notifier { created: context.at, ..self.notifier.clone() });
@@ -69,7 +74,7 @@ impl Apply for DeleteNotifier {
     }
 }
 
-/// Replaces the problems that a notifier has told.
+/// Replaces the problems that a notifier has told, and removes the news that it has delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordTold {
     /// Name of the notifier.
@@ -78,13 +83,23 @@ pub struct RecordTold {
     pub salt: Vec<u8>,
     /// The open problems that its target has heard of.
     pub told: Vec<ToldProblem>,
+    /// Numbers of the news of its feed that the target has accepted.
+    pub delivered: Vec<u64>,
 }
 
 impl Apply for RecordTold {
+    fn min_rules(&self) -> u32 {
+        needed_if(!self.delivered.is_empty(), RULES_OF_LIVES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let known = state.notifiers().get(&self.name).filter(|it| it.salt == self.salt);
         let known = known.ok_or_else(|| Rejection::NotifierUnknown(self.name.clone()))?;
-        state.put_notifier(Notifier { told: self.told.clone(), ..known.clone() });
+        let mut notifier = Notifier { told: self.told.clone(), ..known.clone() };
+        if let Some(feed) = &mut notifier.feed {
+            feed.pending.retain(|news| !self.delivered.contains(&news.sequence));
+        }
+        state.put_notifier(notifier);
         Ok(Outcome::Done(context.revision))
     }
 }

@@ -1,4 +1,5 @@
-//! Reserves the bounds of a fleet, and its routes, keys, prices and budgets, for admins.
+//! Reserves the bounds of a fleet, and its routes, keys, prices and budgets, for admins and for
+//! provisioners, whose limits `provisioning.rs` checks.
 //!
 //! The gate checks a caller's role by the method. The checks here depend on the state, so they run
 //! in the order of the log, where no other command can come between a check and its effect.
@@ -7,9 +8,10 @@ use alloc::{format, string::String};
 
 use fleet_types::{FleetName, SecretName};
 
+use super::provisioning::Provisioner;
 use crate::{
     commands::{ChangeStep, CreateFleet, Operation},
-    model::{FleetSpec, Models, Parts, secret_value_part},
+    model::{FleetSpec, Models, Parts, UniqueId, secret_value_part},
     rejection::{FleetRejection, Rejection},
     state::State,
 };
@@ -23,7 +25,11 @@ pub(in crate::commands) fn is_bounded(state: &State, fleet: &FleetName) -> bool 
 }
 
 /// A plain route sends any request from the daemon, which reaches the listeners of all fleets.
-fn check_plain_routes(fleet: &FleetName, old: &Models, new: &Models) -> Result<(), Rejection> {
+pub(super) fn check_plain_routes(
+    fleet: &FleetName,
+    old: &Models,
+    new: &Models,
+) -> Result<(), Rejection> {
     match new.plain_routes().find(|(name, route)| old.routes.get(*name) != Some(*route)) {
         Some((name, _)) => Err(FleetRejection::PlainRoute(name.as_str().into()).of(fleet)),
         None => Ok(()),
@@ -76,11 +82,19 @@ pub fn check_secret_authority(
     Ok(())
 }
 
-/// Checks whether a caller who is no admin may carry out an operation.
+/// Checks whether a caller who is no admin may carry out an operation. `first_id` is the first id
+/// that the command states, which for a provisioner is that of its grant.
 ///
 /// # Errors
 /// Returns the [`Rejection`] that names the setting or the action that needs an admin.
-pub fn check_authority(state: &State, operation: &Operation) -> Result<(), Rejection> {
+pub fn check_authority(
+    state: &State,
+    operation: &Operation,
+    first_id: Option<&UniqueId>,
+) -> Result<(), Rejection> {
+    if let Some(provisioner) = first_id.and_then(|id| Provisioner::with_id(state, id)) {
+        return provisioner.check(operation);
+    }
     match operation {
         Operation::CreateFleet(op) => check_create(state, op),
         Operation::CreateAll(op) => op.fleets.iter().try_for_each(|it| check_create(state, it)),

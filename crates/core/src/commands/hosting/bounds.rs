@@ -24,7 +24,7 @@ use fleet_types::{AgentName, FleetName, HostList, HostPattern, SecretName, units
 #[cfg(test)]
 use crate::mistakes::Mistake;
 use crate::{
-    commands::{AgentDraft, ChangedAgent},
+    commands::{AgentDraft, ChangeFleet},
     model::{
         Agent, AgentSpec, Bounds, ChangeState, Desired, Fleet, Lifecycle, Models, Network,
         Settings, Summed,
@@ -59,7 +59,7 @@ impl Summed {
 }
 
 /// Checks a list of allowed hosts. `excess` words a refusal from its cause and the way out.
-fn check_hosts(
+pub(super) fn check_hosts(
     bounds: &Bounds,
     hosts: Option<&HostList>,
     excess: impl Fn(String, &str) -> String,
@@ -230,24 +230,46 @@ pub(in crate::commands) fn check_edited(
     check_keys(state, name, models, |key| draft.is_secret_used(key))
 }
 
-/// Checks the agents that a fleet with `models` has once its changes are done, the `stated` agents
-/// exist, and the `pruned` agents are gone.
+/// Returns the amounts that a fleet needs while the agents of `op` change or are created.
+fn peak_of_change(state: &State, op: &ChangeFleet) -> Bounds {
+    let mut specs: BTreeMap<&AgentName, Vec<&AgentSpec>> = BTreeMap::new();
+    for agent in state.fleet_agents(&op.fleet) {
+        specs.insert(&agent.id.agent, agent.possible_specs().collect());
+    }
+    for stated in &op.agents {
+        specs.entry(&stated.name).or_default().push(&stated.spec);
+    }
+    let sum = |of: Summed| {
+        let peaks = specs.values().filter_map(|all| all.iter().filter_map(|it| of.claim(it)).max());
+        peaks.fold(0, u64::saturating_add)
+    };
+    Bounds {
+        agents: u32::try_from(specs.len()).unwrap_or(u32::MAX),
+        memory_bytes: sum(Summed::Memory),
+        cpu_millis: sum(Summed::Cpu),
+        disk_bytes: sum(Summed::Disk),
+        ..Bounds::default()
+    }
+}
+
+/// Checks a fleet as it is once its changes are done, all agents of `op` exist, and the `pruned`
+/// agents are gone. Returns the amounts that the fleet needs until those agents are gone.
 ///
 /// # Errors
 /// Returns the [`Rejection`] that names the bound.
 pub fn check_end_state(
     state: &State,
-    fleet: &FleetName,
-    models: &Models,
-    stated: &[ChangedAgent],
+    op: &ChangeFleet,
     pruned: &[String],
-) -> Result<(), Rejection> {
-    let Some(bounds) = &models.bounds else { return Ok(()) };
+) -> Result<Bounds, Rejection> {
+    let ChangeFleet { fleet, models, .. } = op;
+    let Some(bounds) = &models.bounds else { return Ok(Bounds::default()) };
+    check_defaults(state, fleet, models, op.priority, &op.secrets)?;
     let pruned: BTreeSet<&str> = pruned.iter().map(String::as_str).collect();
     let staying = state.live_agents(fleet).filter(|it| !pruned.contains(it.id.agent.as_str()));
     let mut specs: BTreeMap<&AgentName, &AgentSpec> =
         staying.map(|it| (&it.id.agent, it.wanted().as_ref())).collect();
-    specs.extend(stated.iter().map(|it| (&it.name, &it.spec)));
+    specs.extend(op.agents.iter().map(|it| (&it.name, &it.spec)));
     let draft = |(name, spec): (&AgentName, &AgentSpec)| AgentDraft {
         name: name.clone(),
         spec: spec.clone(),
@@ -255,7 +277,8 @@ pub fn check_end_state(
         node: None,
     };
     let drafts: Vec<AgentDraft> = specs.into_iter().map(draft).collect();
-    check_agents(bounds, &[], &Vec::from_iter(&drafts)).map_err(|it| it.of(fleet))
+    check_agents(bounds, &[], &Vec::from_iter(&drafts)).map_err(|it| it.of(fleet))?;
+    Ok(peak_of_change(state, op))
 }
 
 /// Checks that a fleet may have `more` waiting tasks.

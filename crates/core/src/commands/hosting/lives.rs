@@ -13,15 +13,19 @@
 //! - A new fleet has nothing of a deleted fleet, unless its creation adopts the remains.
 //! - No grant for a deleted fleet covers a later one, even after an adoption.
 //! - A command that states an id changes nothing once that fleet, agent or grant is gone.
+//! - A repeated deletion or purge finds its own result, also once the name has a new fleet.
 
-use fleet_types::FleetName;
+use fleet_types::{FleetName, Revision};
 
 use crate::{
     commands::{Command, Operation},
-    model::{Grant, Named, Tenancy, UniqueId},
+    model::{Ending, Grant, Named, Tenancy, UniqueId},
     rejection::{FleetRejection, Rejection},
     state::State,
 };
+
+/// Most results of deletions and purges that a name keeps.
+const ENDINGS_MAX: usize = 4;
 
 impl State {
     /// Returns the id of the fleet, agent or grant that has a name now.
@@ -38,12 +42,41 @@ impl State {
         if self.tenancy(fleet).is_some_and(|it| it.left_by.is_some()) {
             return true;
         }
-        // Rules before version 14 noted no remains. But a deletion ended the claim on the name.
-        let claim = self.claim(fleet);
-        let was_deleted = claim.digest == 0 && claim.since.0 > 0;
+        // Rules before version 14 noted no remains, so each secret and grant of their time may be
+        // of a deleted fleet.
+        let is_prepared: bool = self.tenancy(fleet).is_some_and(|it| it.is_prepared);
         self.has_work_of(fleet)
-            || was_deleted && self.fleet_secrets(fleet).any(|it| it.revision < claim.since)
-            || was_deleted && self.grants_for(fleet).any(may_be_of_deleted_fleet)
+            || !is_prepared && self.fleet_secrets(fleet).next().is_some()
+            || self.grants_for(fleet).any(may_be_of_deleted_fleet)
+    }
+
+    /// Notes that a secret for a name without a fleet and without secrets awaits the next fleet.
+    pub(crate) fn note_prepared(&mut self, fleet: &FleetName) {
+        if !self.fleets().contains_key(fleet) && self.fleet_secrets(fleet).next().is_none() {
+            self.put_tenancy(Tenancy { is_prepared: true, ..self.tenancy_or_new(fleet) });
+        }
+    }
+
+    /// Returns the latest deletions and purges of a name, the oldest first.
+    pub fn endings(&self, fleet: &FleetName) -> &[Ending] {
+        self.tenancy(fleet).map_or(&[], |it| &it.endings)
+    }
+
+    /// Notes what a name has before its deletion, or before the purge with this number.
+    pub(crate) fn note_ending(&mut self, fleet: &FleetName, purge: u64, revision: Revision) {
+        let mut tenancy: Tenancy = self.tenancy_or_new(fleet);
+        if tenancy.endings.len() >= ENDINGS_MAX {
+            tenancy.endings.remove(0);
+        }
+        tenancy.endings.push(Ending {
+            id: self.unique_id(&Named::Fleet(fleet.clone())).or(tenancy.left_by.clone()),
+            revision,
+            purge,
+            grants: self.grants_for(fleet).map(|it| it.name.clone()).collect(),
+            secrets: self.fleet_secrets(fleet).map(|it| it.name.clone()).collect(),
+        });
+        self.put_tenancy(tenancy);
+        self.withdraw_readiness(fleet);
     }
 
     /// Notes the fleet whose remains a name has, or with none that the name has no remains.

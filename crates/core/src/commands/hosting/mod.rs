@@ -4,6 +4,7 @@ pub(super) mod authority;
 pub(super) mod bounds;
 pub(super) mod edit_bot;
 pub(super) mod lives;
+mod provisioning;
 pub(super) mod purge_fleet;
 pub(super) mod record_erasure;
 pub(super) mod record_protection;

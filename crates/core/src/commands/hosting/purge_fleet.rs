@@ -15,7 +15,7 @@ use fleet_types::{AgentId, Epoch, FleetName, NodeId};
 
 use crate::{
     commands::{Apply, Context, DeleteAgent, Operation, Outcome},
-    model::{EventKind, NodeStatus, PurgeStage, Tenancy},
+    model::{EventKind, LifeStep, NodeStatus, PurgeStage, Tenancy},
     rejection::{FleetRejection, Rejection},
     rules::{RULES_OF_BOUNDS, RULES_OF_EARLY_PURGES, RULES_OF_LIVES},
     state::State,
@@ -51,6 +51,9 @@ impl Apply for PurgeFleet {
             return Err(FleetRejection::AgentCount(count).of(fleet));
         }
         let purge: u64 = state.next_purge_number(fleet);
+        if context.rules >= RULES_OF_LIVES {
+            state.note_ending(fleet, purge, context.revision);
+        }
         state.end_access_of(fleet, purge, context.revision);
         let stage: PurgeStage = PurgeStage::Records;
         let mut known: Tenancy = state.tenancy_or_new(fleet);
@@ -135,9 +138,10 @@ impl Apply for ContinuePurge {
             state.put_tenancy(Tenancy { stage: PurgeStage::Records, ..tenancy });
         } else if tenancy.stage == PurgeStage::Nodes {
             if state.archive_some_usage(&mut tenancy) == 0 {
-                let Tenancy { purge, below_uid, billed_as, claim, .. } = tenancy;
-                tenancy =
-                    Tenancy { purge, below_uid, billed_as, claim, ..Tenancy::new(fleet.clone()) };
+                state.announce(fleet, LifeStep::Purged, context.at);
+                let Tenancy { purge, below_uid, billed_as, claim, endings, .. } = tenancy;
+                let empty: Tenancy = Tenancy::new(fleet.clone());
+                tenancy = Tenancy { purge, below_uid, billed_as, claim, endings, ..empty };
             }
             state.put_tenancy(tenancy);
         } else if self.erase_records(state, context) {

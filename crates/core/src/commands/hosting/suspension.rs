@@ -17,7 +17,7 @@ use fleet_types::{AgentId, FleetName};
 
 use crate::{
     commands::{AgentDraft, Apply, Context, Operation, Outcome, SetAgentDesired},
-    model::{Agent, Desired, Suspension},
+    model::{Agent, Desired, LifeStep, Suspension},
     rejection::{FleetRejection, Rejection},
     state::State,
 };
@@ -43,6 +43,7 @@ impl Apply for SetSuspension {
         if tenancy.suspension.is_none() {
             state.require_fleet(&self.fleet)?;
         }
+        let was_suspended: bool = tenancy.suspension.is_some();
         let switched: Vec<&Agent> = match (tenancy.suspension.take(), self.message.clone()) {
             (None, None) => return Ok(Outcome::Done(context.revision)),
             (Some(ended), None) => state
@@ -66,6 +67,16 @@ impl Apply for SetSuspension {
             SetAgentDesired { agent, desired }.apply(state, context)?;
         }
         state.put_tenancy(tenancy);
+        if self.message.is_none() {
+            state.announce(&self.fleet, LifeStep::Resumed, context.at);
+            if state.fleets().contains_key(&self.fleet) {
+                state.withdraw_readiness(&self.fleet);
+                state.announce(&self.fleet, LifeStep::Ready, context.at);
+            }
+        } else if !was_suspended {
+            state.withdraw_readiness(&self.fleet);
+            state.announce(&self.fleet, LifeStep::Suspended, context.at);
+        }
         Ok(Outcome::Done(context.revision))
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     },
     model::Secret,
     rejection::Rejection,
-    rules::RULES_OF_AGENT_SECRETS,
+    rules::{RULES_OF_AGENT_SECRETS, RULES_OF_LIVES},
     state::{State, fleet_draft::FleetDraft},
 };
 
@@ -103,6 +103,9 @@ impl Apply for SetSecret {
         self.check(state, context.rules)?;
         if single_change::applies(state, &self.fleet, context) {
             return Ok(single_change::set_secret(self, state, context));
+        }
+        if context.rules >= RULES_OF_LIVES {
+            state.note_prepared(&self.fleet);
         }
         let mut draft = state.fleets().get(&self.fleet).map(|fleet| state.draft(fleet));
         match &mut draft {

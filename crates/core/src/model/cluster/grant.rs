@@ -1,10 +1,10 @@
 //! Grants, which give people and programs access to the cluster.
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
 use fleet_types::{FleetName, GrantName, Timestamp, TokenId, limits::INVITATION_DAYS};
 
-use crate::model::{GrantLogin, LoginSession};
+use crate::model::{GrantLogin, LoginSession, Provisioning};
 
 /// The rights of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,14 +19,23 @@ pub enum GrantRole {
     Operator,
     /// Does everything with fleets and agents.
     Deployer,
+    /// Creates and ends the fleets with a prefix, within the limits of its grant.
+    Provisioner,
     /// Does everything.
     Admin,
 }
 
 impl GrantRole {
     /// All roles.
-    pub const ALL: [Self; 6] =
-        [Self::Viewer, Self::Caller, Self::Owner, Self::Operator, Self::Deployer, Self::Admin];
+    pub const ALL: [Self; 7] = [
+        Self::Viewer,
+        Self::Caller,
+        Self::Owner,
+        Self::Operator,
+        Self::Deployer,
+        Self::Provisioner,
+        Self::Admin,
+    ];
 
     /// Returns the name of the role, as people type it.
     pub fn as_str(self) -> &'static str {
@@ -36,6 +45,7 @@ impl GrantRole {
             Self::Owner => "owner",
             Self::Operator => "operator",
             Self::Deployer => "deployer",
+            Self::Provisioner => "provisioner",
             Self::Admin => "admin",
         }
     }
@@ -86,8 +96,11 @@ pub struct Grant {
     pub invitation_sha256: Option<[u8; 32]>,
     /// The people who log in at the provider. Only their sessions count then, and no token.
     pub login: Option<GrantLogin>,
-    /// Fleets to which the rights are limited, sorted by name; empty for the whole cluster.
+    /// Fleets to which the rights are limited, sorted by name; empty for the whole cluster, and for
+    /// a provisioner.
     pub fleets: Vec<FleetName>,
+    /// The limits of a provisioner; none for other roles.
+    pub provisioning: Option<Box<Provisioning>>,
     /// Time at which the grant expires; none for never.
     pub expires: Option<Timestamp>,
     /// Time of its creation.

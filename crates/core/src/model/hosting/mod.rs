@@ -4,6 +4,7 @@ pub(super) mod bot;
 pub(super) mod bounds;
 pub(super) mod models;
 pub(super) mod prices;
+pub(super) mod provisioning;
 pub(super) mod quota;
 pub(super) mod route_options;
 pub(super) mod site;

@@ -6,7 +6,9 @@ use alloc::{
     vec::Vec,
 };
 
-use fleet_types::{AgentName, Epoch, FleetName, NodeId, Revision, SecretName, Timestamp};
+use fleet_types::{
+    AgentName, Epoch, FleetName, GrantName, NodeId, Revision, SecretName, Timestamp,
+};
 
 use crate::model::UniqueId;
 
@@ -108,6 +110,21 @@ impl Protection {
     }
 }
 
+/// The result of a deletion or a purge, which a repeated call returns even after the name is taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ending {
+    /// Id of the fleet; none for remains whose fleet is not known.
+    pub id: Option<UniqueId>,
+    /// Revision of the command.
+    pub revision: Revision,
+    /// Number of the purge; 0 for a deletion.
+    pub purge: u64,
+    /// The grants that have lost the fleet.
+    pub grants: Vec<GrantName>,
+    /// The secrets that the fleet had.
+    pub secrets: Vec<SecretName>,
+}
+
 /// The record of a name whose fleet has had bounds, or was applied, suspended, deleted or purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenancy {
@@ -139,6 +156,10 @@ pub struct Tenancy {
     pub protections: Vec<Protection>,
     /// The deleted fleet whose remains the name has, until they are purged or adopted.
     pub left_by: Option<UniqueId>,
+    /// True if the name got its first secret while it had no fleet, so that its secrets await one.
+    pub is_prepared: bool,
+    /// The latest deletions and purges, the oldest first.
+    pub endings: Vec<Ending>,
 }
 
 impl Tenancy {
@@ -159,6 +180,8 @@ impl Tenancy {
             erased: Vec::new(),
             protections: Vec::new(),
             left_by: None,
+            is_prepared: false,
+            endings: Vec::new(),
         }
     }
 }

@@ -2,15 +2,37 @@
 
 use fleet_core::{
     commands::{AcceptInvitation, CreateGrant},
-    model::{AuditEntry, AuditNote, Grant},
+    model::{AuditEntry, AuditNote, Grant, Provisioning},
 };
 use fleet_types::{FleetName, Timestamp};
 
-use super::{Result, get_grant_role, get_right, hash, need, parse, put_grant_role, put_right};
+use super::{
+    Result,
+    bounds::{get_bounds, put_bounds},
+    get_grant_role, get_right, hash, need, parse, put_grant_role, put_right,
+};
 use crate::storage as wire;
 
 fn get_fleets(fleets: &[String]) -> Result<Vec<FleetName>> {
     fleets.iter().map(|fleet| parse("fleet", fleet)).collect()
+}
+
+fn put_provisioning(limits: &Provisioning) -> wire::Provisioning {
+    wire::Provisioning {
+        prefix: limits.prefix.to_string(),
+        fleets: limits.fleets,
+        bounds: Some(put_bounds(&limits.bounds)),
+        provider_urls: limits.provider_urls.clone(),
+    }
+}
+
+fn get_provisioning(limits: wire::Provisioning) -> Result<Provisioning> {
+    Ok(Provisioning {
+        prefix: parse("prefix", &limits.prefix)?,
+        fleets: limits.fleets,
+        bounds: get_bounds(need("bounds", limits.bounds)?)?,
+        provider_urls: limits.provider_urls,
+    })
 }
 
 pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
@@ -24,6 +46,7 @@ pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
         may: grant.may.iter().copied().map(put_right).collect(),
         invitation_sha256: grant.invitation_sha256.map(Vec::from).unwrap_or_default(),
         fleets: grant.fleets.iter().map(ToString::to_string).collect(),
+        provisioning: grant.provisioning.as_deref().map(put_provisioning),
         expires_ms: grant.expires.map_or(0, |at| at.0),
         created_ms: grant.created.0,
         is_unconfirmed: grant.is_unconfirmed,
@@ -42,6 +65,7 @@ pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
         may: grant.may.iter().copied().map(get_right).collect::<Result<_>>()?,
         invitation_sha256: (!invitation.is_empty()).then(|| hash(invitation)).transpose()?,
         fleets: get_fleets(&grant.fleets)?,
+        provisioning: grant.provisioning.clone().map(get_provisioning).transpose()?.map(Box::new),
         expires: (grant.expires_ms > 0).then_some(Timestamp(grant.expires_ms)),
         created: Timestamp(grant.created_ms),
         is_unconfirmed: grant.is_unconfirmed,

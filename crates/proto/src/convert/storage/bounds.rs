@@ -6,7 +6,8 @@ use fleet_core::{
         RecordProtection, WantedClaim,
     },
     model::{
-        AgentDefaults, Bounds, Claim, ClaimedPart, ErasedGuest, Protection, Suspension, Tenancy,
+        AgentDefaults, Bounds, Claim, ClaimedPart, Ending, ErasedGuest, Protection, Suspension,
+        Tenancy,
     },
 };
 use fleet_types::{Epoch, HostList, NodeId, ResourceLimits, Revision, Timestamp};
@@ -182,6 +183,27 @@ pub(super) fn get_protecting(command: wire::RecordProtection) -> Result<RecordPr
     })
 }
 
+fn put_ending(ending: &Ending) -> wire::Ending {
+    wire::Ending {
+        unique_id: ending.id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        revision: ending.revision.0,
+        purge: ending.purge,
+        grants: ending.grants.iter().map(ToString::to_string).collect(),
+        secrets: ending.secrets.iter().map(ToString::to_string).collect(),
+    }
+}
+
+fn get_ending(ending: &wire::Ending) -> Result<Ending> {
+    let id: &str = &ending.unique_id;
+    Ok(Ending {
+        id: (!id.is_empty()).then(|| parse("unique id", id)).transpose()?,
+        revision: Revision(ending.revision),
+        purge: ending.purge,
+        grants: ending.grants.iter().map(|it| parse("grant", it)).collect::<Result<_>>()?,
+        secrets: ending.secrets.iter().map(|it| parse("secret", it)).collect::<Result<_>>()?,
+    })
+}
+
 pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
     wire::TenancyRecord {
         fleet: tenancy.fleet.to_string(),
@@ -192,6 +214,8 @@ pub(super) fn put_tenancy(tenancy: &Tenancy) -> wire::TenancyRecord {
         erased: tenancy.erased.iter().map(put_erased).collect(),
         protections: tenancy.protections.iter().map(put_protection).collect(),
         left_by: tenancy.left_by.as_ref().map(ToString::to_string).unwrap_or_default(),
+        is_prepared: tenancy.is_prepared,
+        endings: tenancy.endings.iter().map(put_ending).collect(),
         stage: put_purge_stage(tenancy.stage),
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,
@@ -221,6 +245,8 @@ pub(super) fn get_tenancy(tenancy: wire::TenancyRecord) -> Result<Tenancy> {
         erased: tenancy.erased.into_iter().map(get_erased).collect::<Result<_>>()?,
         protections: tenancy.protections.into_iter().map(get_protection).collect::<Result<_>>()?,
         left_by: left_by.map(|id| parse("unique id", id)).transpose()?,
+        is_prepared: tenancy.is_prepared,
+        endings: tenancy.endings.iter().map(get_ending).collect::<Result<_>>()?,
         stage: get_purge_stage(tenancy.stage)?,
         purge: tenancy.purge,
         below_uid: tenancy.below_uid,

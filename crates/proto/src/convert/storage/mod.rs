@@ -189,7 +189,11 @@ coded!(put_rule, get_rule, core::MoveRule, "move rule",
 coded!(put_grant_role, get_grant_role, core::model::GrantRole, "role of a grant",
     1 => core::model::GrantRole::Viewer, 2 => core::model::GrantRole::Caller,
     3 => core::model::GrantRole::Operator, 4 => core::model::GrantRole::Deployer,
-    5 => core::model::GrantRole::Admin, 6 => core::model::GrantRole::Owner);
+    5 => core::model::GrantRole::Admin, 6 => core::model::GrantRole::Owner,
+    7 => core::model::GrantRole::Provisioner);
+coded!(put_life_step, get_life_step, core::model::LifeStep, "step of a fleet",
+    1 => core::model::LifeStep::Ready, 2 => core::model::LifeStep::Suspended,
+    3 => core::model::LifeStep::Resumed, 4 => core::model::LifeStep::Purged);
 coded!(put_model_api, get_model_api, core::model::ModelApi, "format of a route",
     1 => core::model::ModelApi::OpenAi, 2 => core::model::ModelApi::Anthropic,
     3 => core::model::ModelApi::Gemini, 4 => core::model::ModelApi::Http,

@@ -3,6 +3,7 @@
 mod fleets;
 mod form;
 mod invitations;
+mod provisioners;
 
 use fleet_proto::v1::GrantRole;
 use fleet_testbed::{Testbed, http::Client};
