@@ -5,9 +5,10 @@
 //! again, and does what is left.
 //!
 //! `round.rs` orders the steps of all fleets, `steps.rs` takes those of one fleet, and `results.rs`
-//! sums them up.
+//! sums them up. `room.rs` comes first if the bounds of a fleet do not hold all steps at once.
 
 mod results;
+mod room;
 mod round;
 mod steps;
 
@@ -115,6 +116,8 @@ struct Run<'a> {
     request_id: &'a str,
     /// The agents and schedules whose number the caller has confirmed.
     prunable: BTreeSet<String>,
+    /// True once the run has made room, which has changed the subjects of a reviewed plan.
+    has_made_room: bool,
     applied: Applied,
 }
 
@@ -141,7 +144,7 @@ impl Run<'_> {
             && claims.revision.is_some()
             && claims.by_fleet.values().all(|it| it.held)
             && Some(unstated.len()) <= self.options.prune;
-        match &self.rollout.reviewed {
+        match self.rollout.reviewed.as_ref().filter(|_| !self.has_made_room) {
             Some(plan) => plan.check(&rehearsal, &self.all_digests, claims)?,
             None if is_continued || unstated.is_subset(&self.prunable) => {}
             None => prune::check(&rehearsal.compared, self.options.prune)?,
@@ -184,6 +187,11 @@ impl Run<'_> {
             rollout: self.rollout,
             stated: &self.fleets,
         };
+        if let Some(fleet) = rehearsal.compared.iter().find(|it| it.lacks_room) {
+            self.has_made_room = true;
+            let room = Box::pin(steps.make_room(fleet, &mut self.applied.lines));
+            return PLANNED_AT.scope(taken.revision, room).await.map(|()| false);
+        }
         let is_final = PLANNED_AT
             .scope(taken.revision, Box::pin(steps.round(rehearsal, &mut self.applied)))
             .await;
@@ -259,10 +267,11 @@ pub async fn carry_out(
         digests,
         request_id: &rollout.request_id,
         prunable: BTreeSet::new(),
+        has_made_room: false,
         applied: Applied::default(),
     };
     match Box::pin(run.rounds()).await {
-        Err(error) if run.applied.is_empty() => return Err(error),
+        Err(error) if run.applied.is_empty() && !run.has_made_room => return Err(error),
         Err(error) => run.applied.note_end(run.digests.by_fleet.into_keys(), &error.into()),
         Ok(()) => {}
     }

@@ -133,7 +133,10 @@ impl Steps<'_> {
         // Free the planned agents, because the waits may take hours.
         rehearsal.agents = Vec::new();
         let compared = &rehearsal.compared;
-        report_unstated(self.session, compared, rehearsal.options.prune.is_some());
+        // The run may have pruned already, to make room.
+        if applied.lines.iter().all(|it| it.kind != Kind::DeleteAgent) {
+            report_unstated(self.session, compared, rehearsal.options.prune.is_some());
+        }
         applied.fleets.retain(|name, _| compared.binary_search_by(|it| it.name.cmp(name)).is_err());
         let mut works: Vec<Work<'_>> = compared.iter().map(Work::new).collect();
         let prunes = works.iter().any(Work::awaits_prune);

@@ -328,8 +328,9 @@ impl Steps<'_> {
         let session = self.session.anew(&drop);
         let stated = &self.stated[self.stated.partition_point(|it| it.stated.name < *name)];
         let mut now = Box::pin(compare(&session, stated, *options)).await?;
-        if work.fleet.final_bounds.is_some() && work.awaits_prune() {
-            now.fleet.bounds.clone_from(&work.fleet.fleet.bounds);
+        let are_put_off: bool = work.fleet.final_bounds.is_some() && work.awaits_prune();
+        if let Some(meanwhile) = work.fleet.fleet.bounds.clone().filter(|_| are_put_off) {
+            bounds::put_off(&mut now, meanwhile);
         }
         let has_all =
             now.missing.is_empty() && now.refused().next().is_none() && now.switched.is_empty();

@@ -1,15 +1,21 @@
-//! Lets smaller bounds wait until the agents of a fleet are within them.
+//! Finds an order of steps that keeps a fleet within its bounds.
 //!
-//! The cluster holds agents to the bounds at all times, so it refuses smaller bounds while an agent
-//! still has its previous limits or awaits a prune. An apply then takes its other steps under the
-//! wider of the present and the stated amounts, and sets the stated bounds last. So a failed apply
-//! leaves no amount that an admin has not stated.
+//! The cluster holds agents to the bounds at all times. It counts an agent with its previous limits
+//! until its change is done, and with its place until it is pruned. So a valid end state may need
+//! one of these, or both:
+//!
+//! - Smaller bounds come last. The other steps run under the wider of the present and the stated
+//!   bounds, so a failed apply leaves no bound that an admin has not stated.
+//! - If even those bounds lack the room, `apply/room.rs` first shrinks and prunes agents.
 
 use fleet_client::{call, request_id};
 use fleet_proto::{
     error::reason,
     later_fields::API_VERSION,
-    v1::{Fleet, FleetBounds, UpdateFleetRequest, change_service_client::ChangeServiceClient},
+    v1::{
+        Fleet, FleetBounds, HostList, Network, UpdateFleetRequest,
+        change_service_client::ChangeServiceClient,
+    },
 };
 use fleet_types::limits::PRIORITIES;
 use prost_types::FieldMask;
@@ -29,38 +35,118 @@ fn wider<T: Ord + Default>(one: T, other: T) -> T {
     if one == T::default() || other == T::default() { T::default() } else { one.max(other) }
 }
 
-/// Returns the bounds for the time of the steps; none unless the manifest lowers an amount.
+/// Returns the network and the hosts that allow what the present or the stated bounds allow.
+fn wider_reach(present: &FleetBounds, stated: &FleetBounds) -> (i32, Option<HostList>) {
+    let width = |bounds: &FleetBounds| match (bounds.network(), &bounds.allowed_hosts) {
+        (Network::Local, None) => 0,
+        (_, Some(_)) => 1,
+        (Network::Internet, None) => 2,
+        (Network::All | Network::Unspecified, None) => 3,
+    };
+    let widest: &FleetBounds = if width(present) > width(stated) { present } else { stated };
+    let mut hosts: Option<HostList> = widest.allowed_hosts.clone();
+    if let Some((list, before)) = hosts.as_mut().zip(present.allowed_hosts.as_ref()) {
+        let covered = list.parsed();
+        let before = before.parsed();
+        let lost = before.entries().iter().filter(|it| !covered.covers(it));
+        list.hosts.extend(lost.map(ToString::to_string));
+    }
+    (widest.network, hosts)
+}
+
+/// Returns the bounds for the time of the steps; none unless the manifest narrows a bound.
 fn meanwhile(compared: &Compared) -> Option<FleetBounds> {
     let stated: &FleetBounds = compared.fleet.bounds.as_ref()?;
     let unbounded = FleetBounds { priority: *PRIORITIES.end(), ..FleetBounds::default() };
     let present: &FleetBounds = compared.present_bounds.as_ref().unwrap_or(&unbounded);
+    let (network, allowed_hosts) = wider_reach(present, stated);
     let bounds = FleetBounds {
         agents: wider(present.agents, stated.agents),
         memory_bytes: wider(present.memory_bytes, stated.memory_bytes),
         cpu_millis: wider(present.cpu_millis, stated.cpu_millis),
         disk_bytes: wider(present.disk_bytes, stated.disk_bytes),
         priority: present.priority.max(stated.priority),
+        network,
+        allowed_hosts,
         ..stated.clone()
     };
     (bounds != *stated).then_some(bounds)
 }
 
-/// Like [`update::rehearse`], but puts smaller bounds off if the other steps need the room.
+/// Returns whether bounds allow the amounts in `peak`.
+fn holds(bounds: Option<&FleetBounds>, peak: &FleetBounds) -> bool {
+    let amounts =
+        |it: &FleetBounds| [it.agents.into(), it.memory_bytes, it.cpu_millis, it.disk_bytes];
+    let most: [u64; 4] = bounds.map(amounts).unwrap_or_default();
+    most.into_iter().zip(amounts(peak)).all(|(most, needed)| most == 0 || needed <= most)
+}
+
+/// Lets the stated bounds wait, and gives the fleet the bounds `meanwhile`.
+pub(crate) fn put_off(compared: &mut Compared, meanwhile: FleetBounds) {
+    let reach = (meanwhile.network, meanwhile.allowed_hosts.clone());
+    compared.final_bounds = compared.fleet.bounds.replace(meanwhile);
+    let Compared { fleet, final_bounds: Some(last), existing, missing, .. } = compared else {
+        return;
+    };
+    let is_open = matches!(fleet.network(), Network::Unspecified | Network::All);
+    let narrows: bool = reach != (last.network, last.allowed_hosts.clone());
+    if !narrows || !is_open || fleet.allowed_hosts.is_some() {
+        return;
+    }
+    // An agent without a network of its own would get the wider one of `meanwhile`.
+    let agents = existing.iter_mut().chain(missing.iter_mut().map(|(_, agent)| agent));
+    for spec in agents.filter_map(|agent| agent.spec.as_mut()) {
+        if spec.network == 0 && spec.allowed_hosts.is_none() {
+            spec.network = last.network;
+            spec.allowed_hosts.clone_from(&last.allowed_hosts);
+        }
+    }
+}
+
+/// Returns a fleet for the dry run of its new agents, which may have no room yet.
+pub(super) fn for_new_agents(compared: &Compared) -> Fleet {
+    let mut fleet: Fleet = compared.fleet.clone();
+    if let Some(bounds) = fleet.bounds.as_mut().filter(|_| compared.lacks_room) {
+        (bounds.agents, bounds.memory_bytes, bounds.cpu_millis, bounds.disk_bytes) = (0, 0, 0, 0);
+    }
+    fleet
+}
+
+/// Like [`update::rehearse`], but also finds a way if the steps need more room than the end state.
 pub(super) async fn rehearse(
     session: &Session<'_>,
     compared: &mut Compared,
 ) -> Result<Update, Status> {
     let at_once = update::rehearse(session, compared).await;
-    let needs_room = match &at_once {
+    let may_lack_room: bool = match &at_once {
         Err(refusal) => reason(refusal).as_deref() == Some("BOUND_EXCEEDED"),
-        // New agents come before the prune that makes room for them.
-        Ok(_) => !compared.missing.is_empty() && compared.pruned_agents().next().is_some(),
+        Ok(_) => compared.fleet.bounds.is_some() && !compared.missing.is_empty(),
     };
-    let Some(bounds) = meanwhile(compared).filter(|_| needs_room) else { return at_once };
-    update::check_end_state(session, compared).await?;
-    compared.final_bounds = compared.fleet.bounds.replace(bounds);
-    let mut update: Update = update::rehearse(session, compared).await?;
-    if !update.fleet_fields.iter().any(|it| it == FIELD) {
+    if !may_lack_room {
+        return at_once;
+    }
+    let (mut update, peak) = match update::rehearse_end_state(session, compared).await {
+        // The dry run of the new agents words their faults better.
+        Err(_) if at_once.is_ok() => return at_once,
+        rehearsed => rehearsed?,
+    };
+    if at_once.is_ok() && holds(compared.fleet.bounds.as_ref(), &peak) {
+        return at_once;
+    }
+    if let Some(bounds) = meanwhile(compared) {
+        put_off(compared, bounds);
+    }
+    compared.lacks_room = !holds(compared.fleet.bounds.as_ref(), &peak);
+    if compared.lacks_room {
+        session.note(format!(
+            "the bounds of fleet {} have no room for all steps at once, so agents shrink first; if \
+             that is not enough, --prune deletes before the other steps",
+            compared.name
+        ));
+        return Ok(update);
+    }
+    update = update::rehearse(session, compared).await?;
+    if compared.final_bounds.is_some() && !update.fleet_fields.iter().any(|it| it == FIELD) {
         update.fleet_fields.push(FIELD.into());
     }
     Ok(update)

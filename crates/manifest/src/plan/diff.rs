@@ -53,6 +53,8 @@ pub struct Compared {
     pub present_bounds: Option<FleetBounds>,
     /// The stated bounds, if they must wait for the other steps. `fleet` then has wider ones.
     pub final_bounds: Option<FleetBounds>,
+    /// True if agents must shrink or go before the bounds have room for the other steps.
+    pub lacks_room: bool,
     /// True if the cluster has a fleet of that name.
     pub exists: bool,
     /// Agents of the manifest that do not exist yet.

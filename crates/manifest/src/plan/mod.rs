@@ -112,7 +112,7 @@ pub(crate) fn calls(all: &[impl Borrow<Compared>], bytes_max: usize) -> Vec<Vec<
     for compared in all.iter().filter(|it| !it.exists || !it.missing.is_empty()) {
         let empty = PlannedFleet {
             fleet_id: compared.name.clone(),
-            fleet: Some(compared.fleet.clone()),
+            fleet: Some(bounds::for_new_agents(compared)),
             requests: Vec::new(),
             adopt: compared.options.adopt,
         };

@@ -7,7 +7,7 @@ use fleet_client::{is_unanswered, lookup::display_agent, request_id};
 use fleet_proto::{
     later_fields::API_VERSION,
     v1::{
-        Agent, Change, ChangeEffect, Fleet, UpdateFleetAndAgentsRequest,
+        Agent, Change, ChangeEffect, Fleet, FleetBounds, UpdateFleetAndAgentsRequest,
         UpdateFleetAndAgentsResponse, change_service_client::ChangeServiceClient,
     },
 };
@@ -118,10 +118,11 @@ pub(crate) async fn rehearse(session: &Session<'_>, compared: &Compared) -> Resu
 }
 
 /// Fails unless the agents are within the stated bounds once the whole manifest is in force.
-pub(super) async fn check_end_state(
+/// Returns the changes, and the amounts that the fleet needs if nothing makes room first.
+pub(super) async fn rehearse_end_state(
     session: &Session<'_>,
     compared: &Compared,
-) -> Result<(), Status> {
+) -> Result<(Update, FleetBounds), Status> {
     let named = |(id, agent): &(String, Agent)| Agent {
         name: format!("fleets/{}/agents/{id}", compared.name),
         ..agent.clone()
@@ -134,7 +135,10 @@ pub(super) async fn check_end_state(
         pruned_agent_ids: compared.pruned_agents().map(Into::into).collect(),
         ..request(compared, agents.collect())
     };
-    call(session, request).await.map(drop)
+    let UpdateFleetAndAgentsResponse { effects, fleet_fields, unfinished, peak, .. } =
+        call(session, request).await?;
+    let effects = effects.into_iter().map(|it| (it.agent.clone(), it)).collect();
+    Ok((Update { fleet_fields, effects, unfinished }, peak.unwrap_or_default()))
 }
 
 /// Changes a fleet and its agents. Returns the numbers of the changes that this begins.

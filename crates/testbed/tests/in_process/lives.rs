@@ -88,6 +88,14 @@ fn late_calls_for_a_customer_spare_the_next_one() {
 
         let own = stating(&shop, &second);
         own.post(APPLY, &upgrade).await.json(200);
+        bed.start_agent("f/a").await;
+        bed.wait_ready("f/a").await;
+        let chat = json!({"model": "f/a", "messages": [{"role": "user", "content": "hi"}]});
+        let task = json!({"agent": "f/a", "text": "hi"});
+        for (path, request) in [("/v1/chat/completions", &chat), ("/v1/tasks", &task)] {
+            assert_eq!(refusal(&late, path, request, 409).await, "ID_MISMATCH", "{path}");
+            assert!(own.post(path, request).await.status < 300, "{path}");
+        }
         assert_eq!(own.post(GET, &fleet).await.json(200)["fleet"]["uniqueId"], second);
         let other = json!({"name": "fleets/g"});
         assert_eq!(refusal(&own, PURGE, &other, 400).await, "ID_INVALID");
@@ -205,5 +213,94 @@ fn one_apply_reaches_a_smaller_plan() {
         without_prune["noWait"] = true.into();
         shop.post(APPLY, &without_prune).await.json(200);
         assert_eq!(held().await, json!([1, 1, "268435456"]));
+    });
+}
+
+#[test]
+fn one_apply_passes_room_between_agents_and_narrows_the_network() {
+    run(async |bed| {
+        let admin = back_end(bed).await;
+        let token = bed.grant("dev", GrantRole::Deployer, &["f"]).await;
+        let deployer = bed.node(1).public.with_bearer(&token);
+        let plan = |reach: &str, agents: &[(&str, u32)]| {
+            let agent = |(name, memory): &(&str, u32)| {
+                let limits = format!("limits: {{memory_bytes: {memory}00M}}");
+                format!("{name}: {{runtime: command, command: [/bin/cat], {limits}}}")
+            };
+            let agents: String = agents.iter().map(agent).collect::<Vec<_>>().join(", ");
+            let bounds = format!("bounds: {{agents: 2, memory_bytes: 800M, {reach}}}");
+            let manifest = format!("fleets: {{f: {{{bounds}, agents: {{{agents}}}}}}}");
+            json!({"manifest": manifest, "allowOvercommit": true, "prune": 1})
+        };
+        let reach = async |client: &Client, request: Value| {
+            let planning = "/fleet.v1.ManifestService/PlanManifest";
+            let mut planned = client.post(planning, &request).await.json(200);
+            assert_eq!(planned["hasChanges"], true, "{request}");
+            let mut reviewed = request.clone();
+            reviewed["reviewedPlan"] = planned["reviewedPlan"].take();
+            reviewed["trial"] = "1s".into();
+            client.post(APPLY, &reviewed).await.json(200);
+            let left = client.post(planning, &request).await.json(200);
+            assert_ne!(left["hasChanges"], true, "{request}: {left}");
+        };
+        let all = "network: all";
+        reach(&admin, plan(all, &[("a", 6)])).await;
+        reach(&deployer, plan(all, &[("a", 2), ("b", 6)])).await;
+        reach(&deployer, plan(all, &[("a", 6), ("b", 2)])).await;
+        // An end state beyond the bounds fails before the prune.
+        let beyond = plan(all, &[("a", 6), ("c", 3)]);
+        assert_eq!(refusal(&deployer, APPLY, &beyond, 409).await, "BOUND_EXCEEDED");
+        assert!(!bed.get_agent("f/b").await.deleting);
+        reach(&deployer, plan(all, &[("a", 6), ("c", 2)])).await;
+
+        reach(&admin, plan("network: internet", &[("a", 2), ("c", 6)])).await;
+        reach(&admin, plan("allowed_hosts: [a.example.com]", &[("a", 2)])).await;
+        reach(&admin, plan("allowed_hosts: [b.example.com]", &[("a", 2)])).await;
+        let hosts = bed.get_agent("f/a").await.spec.unwrap().allowed_hosts.unwrap();
+        assert_eq!(hosts.hosts, ["b.example.com"]);
+        reach(&admin, plan("network: local", &[("a", 2)])).await;
+    });
+}
+
+#[test]
+fn a_repeated_call_returns_its_own_result_after_the_name_is_taken_again() {
+    run(async |bed| {
+        let shop = back_end(bed).await;
+        let take_on = async || {
+            let made = shop.post(CREATE, &json!({"fleetId": "f", "adopt": true})).await.json(200);
+            let secret = json!({"name": "fleets/f/secrets/key", "value": "k"});
+            shop.post("/fleet.v1.SecretService/SetSecret", &secret).await.json(200);
+            bed.grant("ana", GrantRole::Owner, &["f"]).await;
+            stating(&shop, &made["fleet"]["uniqueId"])
+        };
+        let first = take_on().await;
+        let update = "/fleet.v1.ChangeService/UpdateFleetAndAgents";
+        let labels = json!({"fleet": {"name": "fleets/f", "labels": {"plan": "s"}},
+            "fleetMask": "labels", "requestId": "label"});
+        for _ in 0..2 {
+            assert_eq!(
+                first.post(update, &labels).await.json(200)["fleetFields"],
+                json!(["labels"])
+            );
+        }
+        let delete = "/fleet.v1.FleetService/DeleteFleet";
+        let deletion = json!({"name": "fleets/f", "requestId": "delete"});
+        let deleted = first.post(delete, &deletion).await.json(200);
+        assert_eq!(deleted["endedGrantIds"], json!(["ana"]));
+
+        let second = take_on().await;
+        assert_eq!(first.post(delete, &deletion).await.json(200), deleted);
+        purge(&second, "cancel").await;
+        let (wait, fleet) = ("/fleet.v1.WaitService/WaitForPurge", json!({"name": "fleets/f"}));
+        let purged = second.post(wait, &fleet).await.json(200)["purge"].take();
+        assert_eq!([&purged["grantIds"], &purged["secretIds"]], [&json!(["ana"]), &json!(["key"])]);
+
+        let third = take_on().await;
+        let repeat = json!({"name": "fleets/f", "agents": 1, "requestId": "cancel"});
+        assert_eq!(second.post(PURGE, &repeat).await.json(200), purged);
+        assert_eq!(second.post(wait, &fleet).await.json(200)["purge"], purged);
+        assert_eq!(refusal(&first, wait, &fleet, 409).await, "ID_MISMATCH");
+        assert_eq!(refusal(&first, delete, &fleet, 409).await, "ID_MISMATCH");
+        assert_eq!(refusal(&third, wait, &fleet, 409).await, "NOT_PURGED");
     });
 }
