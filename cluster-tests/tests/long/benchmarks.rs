@@ -32,7 +32,8 @@ macro_rules! tiny_runs {
 }
 
 tiny_runs! {
-    throughput failover node_lost density nanobots resting hosting chats commits compare
+    throughput failover node_lost density nanobots resting hosting chats commits interfaces nomad
+    compare
 }
 
 #[test]

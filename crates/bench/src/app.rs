@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, until};
 use rcgen::{CertifiedKey, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 pub(crate) const AGENTS: u32 = 12;
@@ -30,22 +30,30 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(cluster: &Cluster, tls: ClientConfig, node: u32) -> Result<Self> {
-        let token = cluster.ok(&["access", "grant", "app", "--role", "caller", "--token"]);
+    pub(crate) fn new(cluster: &Cluster, tls: ClientConfig, node: u32, role: &str) -> Result<Self> {
+        let token = cluster.ok(&["access", "grant", "app", "--role", role, "--token"]);
         let node = Ipv4Addr::new(10, 87, 0, u8::try_from(node)?);
         Ok(Self { node, tls: Arc::new(tls), token: token.trim().into() })
     }
 
     pub(crate) fn chat(&self, session: u32) -> Result<()> {
-        let body: String = json!({
+        let body: Value = json!({
             "model": format!("f/a{}", session % AGENTS),
             "user": format!("customer-{session}"),
             "messages": [{"role": "user", "content": "parcel"}],
-        })
-        .to_string();
+        });
+        let answer: String = self.post("/v1/chat/completions", &body)?;
+        ensure!(answer.contains("parcel"), "{answer}");
+        Ok(())
+    }
+
+    /// Returns the successful answer to a request over a new connection, with its head.
+    pub(crate) fn post(&self, path: &str, body: &Value) -> Result<String> {
+        let body: String = body.to_string();
         let request: String = format!(
-            "POST /v1/chat/completions HTTP/1.1\r\nHost: {HOST_NAME}\r\nConnection: close\r\n\
-             Authorization: Bearer {}\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST {path} HTTP/1.1\r\nHost: {HOST_NAME}\r\nConnection: close\r\n\
+             Authorization: Bearer {}\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
             self.token,
             body.len()
         );
@@ -59,8 +67,8 @@ impl App {
         stream.write_all(request.as_bytes())?;
         let mut answer: String = String::new();
         stream.read_to_string(&mut answer)?;
-        ensure!(answer.starts_with("HTTP/1.1 200") && answer.contains("parcel"), "{answer}");
-        Ok(())
+        ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        Ok(answer)
     }
 }
 
@@ -73,7 +81,7 @@ pub(crate) fn start(cluster: Cluster, command: &[&str]) -> Result<(Cluster, Clie
     fs::write(&key, made.signing_key.serialize_pem())?;
     let listener: String = format!(
         "[webhooks]\naddress = \"0.0.0.0:{PORT}\"\ncertificate = {certificate:?}\nkey = {key:?}\n\
-         api = true\n"
+         api = true\nmanagement = true\n"
     );
     (1..=3).for_each(|number| cluster.configure(number, &listener));
     let cluster: Cluster = cluster.form(3, "default");

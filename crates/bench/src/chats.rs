@@ -55,7 +55,7 @@ pub(crate) fn run(binary: &Path, earlier: Option<&Path>, seconds: u64, scale: Sc
 
 pub(crate) fn measure(hosts: Cluster, seconds: u64, scale: Scale) -> Result<Vec<Row>> {
     let (cluster, tls) = app::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
-    let app = App::new(&cluster, tls, 1)?;
+    let app = App::new(&cluster, tls, 1, "caller")?;
     // The first chat with an agent creates its file.
     load(&cluster, &app, AGENTS, 1)?;
     let alone = load(&cluster, &app, 1, seconds)?;

@@ -39,7 +39,7 @@ const POLL: Duration = Duration::from_millis(100);
 const FLEET_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Waits for `time`, and returns the processor time of `daemons` meanwhile, in percent of a core.
-fn load(daemons: &[u32], time: Duration) -> Result<f64> {
+pub(crate) fn load(daemons: &[u32], time: Duration) -> Result<f64> {
     // The clock of a process also counts the threads that have ended.
     let used = || -> Result<Duration> {
         let of = |pid: &u32| -> Result<Duration> {

@@ -16,9 +16,11 @@ mod failover;
 mod fleet;
 mod gateways;
 mod hosting;
+mod interfaces;
 mod load;
 mod nanobots;
 mod node_lost;
+mod nomad;
 mod resting;
 mod scale;
 mod tls;
@@ -54,6 +56,10 @@ enum What {
     Chats,
     /// Commits and reads of PostgreSQL that wait for the copy, against its synchronous standby
     Commits,
+    /// Times of the command line, gRPC, JSON and the page, by the number of agents
+    Interfaces,
+    /// Start, own memory, idle cost and failover of sleeping processes, compared with Nomad
+    Nomad,
     /// The main figures of this build against those of --earlier, in alternating turns
     Compare,
 }
@@ -118,6 +124,12 @@ struct Args {
     /// Number of agents on the node that nanobots kills before guests write to three of them
     #[arg(long, default_value_t = 6, default_value_if("tiny", "true", "4"))]
     lost_nanobots: u32,
+    /// Numbers of agents for interfaces, each in a cluster of its own
+    #[arg(long, value_delimiter = ',', default_values_t = [200, 2_000, 10_000])]
+    #[arg(default_value_if("tiny", "true", "40"))]
+    agents: Vec<usize>,
+    #[command(flatten)]
+    nomad: nomad::Options,
     #[command(flatten)]
     commits: commits::Options,
     #[command(flatten)]
@@ -173,6 +185,8 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,
         What::Chats => chats::run(binary, args.earlier.as_deref(), args.seconds, scale)?,
         What::Commits => commits::run(binary, args)?,
+        What::Interfaces => interfaces::run(binary, &args.agents, scale)?,
+        What::Nomad => nomad::run(binary, &args.nomad, scale)?,
         What::Compare => comparison::run(args)?,
         What::NodeLost => {
             node_lost::run(binary, args.kills.saturating_sub(2).max(1), &args.profiles, scale)?;
