@@ -17,6 +17,8 @@ use crate::{
 
 /// Longest time that one attempt may take, unless the caller allows more.
 const ATTEMPT: Duration = Duration::from_secs(5);
+/// Further time of an attempt for each agent of a large call.
+const ATTEMPT_PER_AGENT: Duration = Duration::from_millis(4);
 /// Pause after all endpoints were tried.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Most endpoints that an error message names.
@@ -140,6 +142,14 @@ impl Client {
     #[must_use]
     pub fn with_attempt(&self, limit: Duration) -> Self {
         Self { attempt: limit, ..self.clone() }
+    }
+
+    /// Returns a client for a call about this number of agents. A busy leader needs seconds for
+    /// thousands of them, and each repeat of the call would only add to its work.
+    #[must_use]
+    pub fn for_agents(&self, count: usize) -> Self {
+        let count: u32 = u32::try_from(count).unwrap_or(u32::MAX);
+        self.with_attempt(self.attempt + ATTEMPT_PER_AGENT * count)
     }
 
     /// Returns the endpoint that answered last. Before the first answer, this is the one tried
@@ -320,6 +330,19 @@ impl<'a> Attempts<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_about_many_agents_may_take_long() {
+        let channel = tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
+        let channels = vec![("a:1".to_owned(), with_token(channel, None))];
+        let client: Client = Client::over(channels, Liveness::default(), Duration::ZERO);
+        let slow = |_: Link| async {
+            tokio::time::sleep(4 * ATTEMPT).await;
+            Ok(tonic::Response::new(()))
+        };
+        assert!(client.for_agents(1).call(slow).await.is_err());
+        assert!(client.for_agents(10_000).call(slow).await.is_ok());
+    }
 
     #[test]
     fn an_unknown_outcome_keeps_code_and_reason() {

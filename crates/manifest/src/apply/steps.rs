@@ -216,9 +216,10 @@ impl Steps<'_> {
                     .fleet
                     .take_if(|_| work.fleet.exists || work.taken.contains(&Kind::CreateFleet));
             }
+            let client = session.client.for_agents(crate::plan::count_agents(&fleets));
             let request =
                 CreateFleetsAndAgentsRequest { fleets, request_id: request_id(), allow_overcommit };
-            let answer = session.client.call(|channel| {
+            let answer = client.call(|channel| {
                 let request = request.clone();
                 async move { service(channel).create_fleets_and_agents(request).await }
             });

@@ -20,7 +20,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use fleet_client::{Link, is_unanswered, lookup::display_agent};
+use fleet_client::{Client, Link, is_unanswered, lookup::display_agent};
 use fleet_proto::v1::{
     self, Agent, CreateAgentRequest, ManifestStep, PlanAgentsRequest, PlannedFleet,
     agent_service_client::AgentServiceClient, manifest_step::Kind,
@@ -98,6 +98,10 @@ fn request((id, agent): &(String, Agent)) -> CreateAgentRequest {
 /// agents.
 pub(crate) fn service(channel: Link) -> AgentServiceClient<Link> {
     AgentServiceClient::new(channel).max_decoding_message_size(4 * MESSAGE_BYTES_MAX)
+}
+
+pub(crate) fn count_agents(fleets: &[PlannedFleet]) -> usize {
+    fleets.iter().map(|fleet| fleet.requests.len()).sum()
 }
 
 /// Divides the missing fleets and agents into as few calls as possible, each of at most `bytes_max`
@@ -252,9 +256,9 @@ async fn rehearse(
     let is_whole = calls.len() == 1;
     check_room(session, &compared, calls.len()).await?;
     for (number, fleets) in calls.into_iter().enumerate() {
+        let client: Client = session.client.for_agents(count_agents(&fleets));
         let request = PlanAgentsRequest { fleets, allow_overcommit, list_refusals: true };
-        let answer = session
-            .client
+        let answer = client
             .call(|channel| {
                 let request = request.clone();
                 async move { service(channel).plan_agents(request).await }

@@ -74,7 +74,7 @@ async fn call(
         let request = request.clone();
         async move { service.update_fleet_and_agents(request).await }
     };
-    session.client.call(update).await
+    session.client.for_agents(request.agents.len()).call(update).await
 }
 
 fn request(compared: &Compared, mut agents: Vec<Agent>) -> UpdateFleetAndAgentsRequest {
