@@ -9607,6 +9607,12 @@ pub struct ReadLoadResponse {
     /// True if that disk is the one of the HOMEs, and not that of the data directory.
     #[prost(bool, tag = "7")]
     pub are_homes_slowest: bool,
+    /// The fleets that pools of the node have lately refused, each with these pools in words.
+    #[prost(btree_map = "string, string", tag = "8")]
+    pub held_back: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ReadLoadResponse {
     const NAME: &'static str = "ReadLoadResponse";

@@ -45,6 +45,10 @@ pub struct RenewResponse {
     /// True if the leader writes apply rules 13 or later. A node takes no other grant.
     #[prost(bool, tag = "6")]
     pub has_lists: bool,
+    /// A revision that includes every command that was committed before the request arrived; 0 from
+    /// release 0.7.0. The lease does not depend on it.
+    #[prost(uint64, tag = "7")]
+    pub revision: u64,
 }
 impl ::prost::Name for RenewResponse {
     const NAME: &'static str = "RenewResponse";

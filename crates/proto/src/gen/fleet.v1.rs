@@ -11257,6 +11257,9 @@ pub mod action {
         Asked = 1,
         /// The bot has called the tool through its node.
         Called = 2,
+        /// Entries of the agent are missing from this time on, because the node's disk was slow or full.
+        /// `tool` is "...", and `outcome` is "dropped".
+        Dropped = 3,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -11268,6 +11271,7 @@ pub mod action {
                 Self::Unspecified => "KIND_UNSPECIFIED",
                 Self::Asked => "KIND_ASKED",
                 Self::Called => "KIND_CALLED",
+                Self::Dropped => "KIND_DROPPED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -11276,6 +11280,7 @@ pub mod action {
                 "KIND_UNSPECIFIED" => Some(Self::Unspecified),
                 "KIND_ASKED" => Some(Self::Asked),
                 "KIND_CALLED" => Some(Self::Called),
+                "KIND_DROPPED" => Some(Self::Dropped),
                 _ => None,
             }
         }

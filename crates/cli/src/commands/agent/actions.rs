@@ -59,6 +59,7 @@ fn cells(action: &Action, is_wide: bool) -> [String; 6] {
     let what: String = match action.kind() {
         Kind::Asked => "asked".into(),
         Kind::Called => format!("called: {}", action.outcome),
+        Kind::Dropped => "dropped".into(),
         Kind::Unspecified => "other".into(),
     };
     let node: String = action.node_display_name.clone();
