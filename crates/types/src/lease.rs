@@ -55,6 +55,15 @@ impl fmt::Display for LeaseProfile {
     }
 }
 
+/// A revision that a leader has named after a quorum confirmed its lead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConfirmedRevision {
+    /// Time at which this node asked, in milliseconds since its boot.
+    pub asked_ms: u64,
+    /// Includes every command that was committed before that time; 0 if the leader names none.
+    pub revision: u64,
+}
+
 /// The timings of a profile, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTiming {

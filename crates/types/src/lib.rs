@@ -39,7 +39,7 @@ pub use descent::{Descent, Fetch, Owner, Standing, Start};
 pub use file_name::check_file_name;
 pub use id::{ClusterId, Epoch, Generation, InvalidId, NodeId, RequestId, Revision, TokenId};
 pub use label::{InvalidLabel, Labels};
-pub use lease::{LeaseProfile, LeaseTiming, UnknownProfile};
+pub use lease::{ConfirmedRevision, LeaseProfile, LeaseTiming, UnknownProfile};
 pub use money::{InvalidMoney, Money};
 pub use name::{
     AgentId, AgentName, FleetName, GrantName, InvalidName, NodeName, NotifierName, RouteName,

@@ -15,7 +15,11 @@ use fleet_proto::host::{
 };
 use fleet_raft::Node;
 use fleet_runtime::clock;
-use tokio::time::{Instant, MissedTickBehavior};
+use fleet_types::ConfirmedRevision;
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior},
+};
 use tonic::{Request, Response, Status};
 
 use super::rights::{REPEATED, VISITING};
@@ -30,9 +34,11 @@ use crate::{
 /// Longest time to wait for the leader.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Pause between two proofs that a voter's state is current. A proof costs the leader one call and
-/// at most one round of heartbeats.
+/// Pause between two requests for a proof that a voter's state is current. A request costs the
+/// leader one call and at most one round of heartbeats.
 const PROOF_PAUSE: Duration = Duration::from_secs(1);
+/// Time by which the next grant of the lease may be late before a voter requests a proof.
+const GRANT_LATE: Duration = Duration::from_millis(200);
 
 /// Time for which further connections of a caller to an agent share one entry of the audit. A
 /// browser opens dozens of connections for one page.
@@ -92,6 +98,12 @@ impl LeaderLink {
     async fn prove(&self) -> Result<(), Status> {
         let asked_ms: u64 = clock::boot_ms();
         let revision: u64 = patiently(self.leader_revision()).await?;
+        self.apply_up_to(ConfirmedRevision { asked_ms, revision }).await
+    }
+
+    /// Waits until this voter has applied a confirmed revision, which completes a proof.
+    async fn apply_up_to(&self, confirmed: ConfirmedRevision) -> Result<(), Status> {
+        let ConfirmedRevision { asked_ms, revision } = confirmed;
         // This wait has no limit, so that a voter that always lags a little still gets its proofs.
         let mut applied = self.voter()?.0.applied_index();
         applied.wait_for(|applied| *applied >= revision).await.map_err(|_| not_leader(None))?;
@@ -107,13 +119,26 @@ impl LeaderLink {
 
     /// Renews the proof that this voter's state is current, so that grants outlast the loss of the
     /// leader. Never returns.
-    pub async fn stay_current(self: Arc<Self>) {
+    ///
+    /// A quorum confirms the leader for each grant of this node's lease anyway, so the revision in
+    /// such a grant saves a request.
+    pub async fn stay_current(self: Arc<Self>, mut of_lease: watch::Receiver<ConfirmedRevision>) {
         let mut ticks = tokio::time::interval(PROOF_PAUSE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
-            // Every election causes failures. The refusal of a grant reports a lasting one.
-            let _ = self.prove().await;
+            let has_grant: bool = tokio::select! {
+                biased;
+                Ok(()) = of_lease.changed() => true,
+                _ = ticks.tick() => false,
+            };
+            let confirmed: ConfirmedRevision = *of_lease.borrow_and_update();
+            // Every election causes failures. The refusal of a token reports a lasting one.
+            if !has_grant {
+                let _ = self.prove().await;
+            } else if confirmed.revision > 0 {
+                ticks.reset_after(PROOF_PAUSE + GRANT_LATE);
+                let _ = self.apply_up_to(confirmed).await;
+            }
         }
     }
 

@@ -160,7 +160,8 @@ impl LeaseService for Service {
         let hold = hold.filter(|_| hold_now().is_some_and(|(now, _)| now == hold));
         let lease_ms = hold.map_or(self.timing.lease_ms, |hold| hold.lease_ms);
         self.leases.reports.note_renewal(node, &request);
-        let grant = RenewResponse { nonce, epoch: epoch.0, lease_ms, has_lists: true };
+        let revision: u64 = *raft.applied_index().borrow();
+        let grant = RenewResponse { nonce, epoch: epoch.0, lease_ms, has_lists: true, revision };
         Ok(Response::new(grant))
     }
 

@@ -17,8 +17,8 @@ use fleet_proto::{
     },
     v1::Member,
 };
-use fleet_runtime::watchdog::Watchdog;
-use fleet_types::{AgentClass, Epoch, LeaseTiming, NodeId};
+use fleet_runtime::{clock, watchdog::Watchdog};
+use fleet_types::{AgentClass, ConfirmedRevision, Epoch, LeaseTiming, NodeId};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::{mpsc, watch},
@@ -70,6 +70,8 @@ pub struct Renewal {
     /// Length of the node's own lease, in milliseconds. The leader grants a longer lease while the
     /// node is on hold, and then the leases of all other classes grow as well.
     pub own_ms: watch::Sender<u64>,
+    /// Receives the revision of each grant, with which a voter proves that its state is current.
+    pub confirmed: watch::Sender<ConfirmedRevision>,
     /// Reports a thread that hangs.
     pub watchdog: Watchdog,
 }
@@ -175,6 +177,7 @@ impl Renewal {
             };
             let request = self.request(epoch, nonce);
             let members = self.members.borrow().clone();
+            let asked_ms: u64 = clock::boot_ms();
             let answer = self.ask(&mut channels, &members, leader, request).await;
             match answer {
                 Answer::Granted { voter, grant } => {
@@ -182,6 +185,8 @@ impl Renewal {
                     unanswered.clear();
                     self.take(epoch, grant);
                     if is_own {
+                        let revision: u64 = grant.revision;
+                        self.confirmed.send_replace(ConfirmedRevision { asked_ms, revision });
                         self.answers.follow(Grant { epoch, voter });
                     }
                 }

@@ -17,8 +17,8 @@ use fleet_proto::{
         task_file_service_server::TaskFileServiceServer,
     },
 };
-use fleet_types::limits;
-use tokio::runtime::Handle;
+use fleet_types::{ConfirmedRevision, limits};
+use tokio::{runtime::Handle, sync::watch};
 use tonic::service::RoutesBuilder;
 
 use super::{Daemon, machine, voter::VoterServices};
@@ -30,6 +30,8 @@ pub struct HostServices {
     pub host: Arc<dyn LocalHost>,
     /// The leader's last report about the cluster.
     pub membership: Arc<dyn Membership>,
+    /// The revision in the latest grant of the host's lease.
+    pub confirmed: watch::Receiver<ConfirmedRevision>,
     /// The host's services at the listener for peers.
     pub peer: RoutesBuilder,
     /// The host's services at the listener of the API.
@@ -75,6 +77,12 @@ impl Daemon {
             host: host.clone(),
             runtime: Handle::current(),
         }));
-        HostServices { host: Arc::new(host.clone()), membership: reported_to(host), peer, api }
+        HostServices {
+            host: Arc::new(host.clone()),
+            membership: reported_to(host),
+            confirmed: self.confirmed.subscribe(),
+            peer,
+            api,
+        }
     }
 }

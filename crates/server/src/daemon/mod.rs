@@ -61,7 +61,7 @@ use fleet_proto::{
 };
 use fleet_raft::Threads;
 use fleet_runtime::{Config, OnShutdown, journal, stop_signal, telemetry, watchdog::Watchdog};
-use fleet_types::{AgentClass, Epoch, HostPort, LeaseTiming};
+use fleet_types::{AgentClass, ConfirmedRevision, Epoch, HostPort, LeaseTiming};
 use futures::future::LocalBoxFuture;
 use sd_notify::NotifyState;
 use tokio::{
@@ -119,6 +119,8 @@ struct Daemon {
     own_certificate: watch::Sender<Option<fleet_proto::host::OwnCertificate>>,
     /// True once the node is registered and holds a lease.
     ready: watch::Sender<bool>,
+    /// The revision in the latest grant of the lease.
+    confirmed: watch::Sender<ConfirmedRevision>,
     watchdog: Watchdog,
 }
 
@@ -181,6 +183,7 @@ fn assemble(
         unreached,
         own_certificate: watch::Sender::new(None),
         ready,
+        confirmed: watch::Sender::default(),
         watchdog,
     })
 }
@@ -466,6 +469,7 @@ impl Daemon {
                 answers: host.lease_listener(),
                 refused: refused.clone(),
                 own_ms: own_ms.clone(),
+                confirmed: self.confirmed.clone(),
                 watchdog: self.watchdog.clone(),
             }
             .start()?;

@@ -14,7 +14,7 @@ use fleet_proto::{
     v1::{InstalledRuntime, Member, PortRange, Resources},
 };
 use fleet_runtime::clock;
-use fleet_types::{Epoch, LeaseTiming, NodeId};
+use fleet_types::{ConfirmedRevision, Epoch, LeaseTiming, NodeId};
 use futures::{FutureExt, future::select_all};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -177,9 +177,14 @@ impl ScriptedHost {
                     relayed: false,
                     uncalled_ms: self.demands.uncalled_ms(),
                 };
-                (Instant::now(), ask(voters, &request).await)
+                (Instant::now(), clock::boot_ms(), ask(voters, &request).await)
             };
-            let Ok((asked, Some(granted))) = timeout_at(deadline, asking).await else { return };
+            let Ok((asked, asked_ms, Some(granted))) = timeout_at(deadline, asking).await else {
+                return;
+            };
+            // A leader of the oldest peer's release names no revision.
+            let revision: u64 = if self.sickness().has_older_rules { 0 } else { granted.revision };
+            self.confirmed.send_replace(ConfirmedRevision { asked_ms, revision });
             let voter = voters[0].0.clone();
             self.demands.follow(Grant { epoch: Epoch(epoch), voter });
             self.leased.send_replace(true);

@@ -41,7 +41,7 @@ use fleet_proto::{
     v1::{Member, PortBlock},
 };
 use fleet_server::HostServices;
-use fleet_types::{AgentId, Epoch, NodeId, limits};
+use fleet_types::{AgentId, ConfirmedRevision, Epoch, NodeId, limits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::RoutesBuilder};
@@ -113,6 +113,7 @@ pub(crate) struct ScriptedHost {
     closing: CancellationToken,
     /// True from the first grant of an epoch on.
     leased: watch::Sender<bool>,
+    confirmed: watch::Sender<ConfirmedRevision>,
     state: Arc<Mutex<State>>,
 }
 
@@ -124,6 +125,7 @@ impl ScriptedHost {
             demands: world.demands_of(me.node),
             closing: CancellationToken::new(),
             leased: watch::Sender::default(),
+            confirmed: watch::Sender::default(),
             me: Arc::new(me),
             listener,
             world,
@@ -145,7 +147,13 @@ impl ScriptedHost {
         let mut api: RoutesBuilder = RoutesBuilder::default();
         api.add_service(TaskFileServiceServer::new(self.files.clone()));
         api.add_service(AttemptServiceServer::new(self.clone()));
-        HostServices { host: Arc::new(self.clone()), membership: Arc::new(self.clone()), peer, api }
+        HostServices {
+            host: Arc::new(self.clone()),
+            membership: Arc::new(self.clone()),
+            confirmed: self.confirmed.subscribe(),
+            peer,
+            api,
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -124,6 +124,11 @@ impl Scene {
         (1..=self.stage.nodes.len()).for_each(|other| self.block(other, number, Port::Peer));
     }
 
+    /// Drops all packets from one node to the API of another.
+    pub fn block_api(&self, from: usize, to: usize) {
+        self.block(from, to, Port::Api);
+    }
+
     /// Drops all packets to the ports of a node, even those of the node itself.
     pub fn close_ports(&self, number: usize) {
         for other in 1..=self.stage.nodes.len() {

@@ -110,3 +110,16 @@ fn neither_an_answer_of_the_leader_nor_a_restart_proves_that_a_state_is_current(
         assert_eq!(verdict(&scene, follower, &token).await, "NO_LEADER", "after a restart");
     });
 }
+
+#[test]
+fn the_grants_of_its_lease_prove_that_a_voter_is_current() {
+    Scene::play(3, 0, |scene| async move {
+        let leader: usize = scene.leader(1).await;
+        let follower: usize = leader % 3 + 1;
+        let token: String = grant(&scene, leader).await;
+        // The voter can no longer request a proof.
+        scene.block_api(follower, leader);
+        sleep(REFUSED + SECOND).await;
+        assert_eq!(verdict(&scene, follower, &token).await, "accepted");
+    });
+}
