@@ -174,6 +174,7 @@ impl Api {
             .chain(super::status::disk_problems::of_large_homes(&lagging, caller))
             .chain(crate::status::route_problems::find(state, &self.meters, &self.links, caller))
             .chain(self.budget_problems(state, caller, &counts.with_agent_budgets))
+            .chain(crate::status::held_fleets::find(state, &self.observed, caller))
             .chain(self.uncopied_problems(state, caller))
             .chain(self.waiting_problems(state, caller))
             .chain(crate::status::guest_problems::of_results(state, caller))

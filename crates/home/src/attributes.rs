@@ -29,7 +29,7 @@ pub(crate) struct Attributes {
     pub(crate) uid: u32,
     pub(crate) inode: u64,
     /// Number of names.
-    pub(crate) links: u64,
+    pub(crate) links: u32,
     pub(crate) size: u64,
     /// Size without holes, in bytes.
     pub(crate) stored: u64,
@@ -54,7 +54,7 @@ impl Attributes {
             mode: stat.st_mode as u32 & 0o7777,
             uid: stat.st_uid,
             inode: stat.st_ino as u64,
-            links: stat.st_nlink as u64,
+            links: u32::try_from(stat.st_nlink as u64).unwrap_or(u32::MAX),
             size: stat.st_size as u64,
             stored: (stat.st_blocks as u64 * 512).min(stat.st_size as u64),
             modified_ns: nanos(stat.st_mtime as i64, stat.st_mtime_nsec as i64),

@@ -8,6 +8,7 @@ use std::{
 };
 
 use fleet_proto::home::{Change, change};
+use fleet_types::limits::HOME_INDEX_PATH_BYTES;
 use rustix::fs::fstat;
 
 use crate::{
@@ -17,6 +18,7 @@ use crate::{
     index::{Files, IN_FLIGHT_NS, Name},
     left_out::Reason,
     marks::{Mark, Marks},
+    memory::Claim,
     open_files::{Listed, Mappings, open_for_writing},
     round::{LOOK_BYTES, Reading},
     tree::{Seen, Tree, below, split},
@@ -52,6 +54,26 @@ pub(crate) struct Tracking {
     swept: Name,
     /// Paths that the copy does not have, or whose content it does not have.
     pub(crate) left_out: BTreeMap<Vec<u8>, Reason>,
+    /// None until a round with [`Source::memory`].
+    claim: Option<Claim>,
+}
+
+/// A number of paths, and their length together in bytes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Paths {
+    count: u64,
+    bytes: u64,
+}
+
+impl Paths {
+    fn and(self, path: &[u8]) -> Self {
+        Self { count: self.count + 1, bytes: self.bytes + path.len() as u64 }
+    }
+
+    /// Returns the memory that the paths take in an index and its round, in bytes.
+    fn memory(self) -> u64 {
+        self.count * HOME_INDEX_PATH_BYTES + self.bytes
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -65,10 +87,9 @@ pub(crate) struct Subject {
 }
 
 /// A path that a pass has to read.
-#[derive(Clone, Copy)]
 pub(crate) enum Changed {
-    Directory(Attributes),
-    Link(Attributes),
+    Directory(Box<Attributes>),
+    Link(Box<Attributes>),
     File,
 }
 
@@ -113,7 +134,7 @@ impl Tracking {
     pub(crate) fn sweep(&mut self, files: &Files, count: usize, marks: &mut Marks) {
         let mut last: Name = self.swept.clone();
         for path in files.after(&self.swept).chain(files.after(b"")).take(count) {
-            marks.add(path, Mark::default());
+            marks.add(path.clone(), Mark::default());
             last = path.clone();
         }
         self.swept = last;
@@ -123,7 +144,7 @@ impl Tracking {
     /// next pass.
     pub(crate) fn mark_mapped(&self, files: &Files, marks: &mut Marks) {
         let paths = self.mappings.writable.iter().flat_map(|inode| files.names_of(*inode));
-        paths.for_each(|path| marks.add(path, Mark::WRITTEN));
+        paths.for_each(|path| marks.add(path.clone(), Mark::WRITTEN));
     }
 
     /// Notes that the copy has everything except `unsent`.
@@ -236,23 +257,49 @@ impl Reading<'_> {
         // A file with several names is sent under one of them, and the others are linked anew.
         for inode in std::mem::take(&mut self.pass.linked) {
             for path in self.draft.files().names_of(inode) {
-                self.pass.changed.entry(path.to_vec()).or_insert(Changed::File);
+                self.pass.changed.entry(path.clone()).or_insert(Changed::File);
             }
         }
+        self.claim_memory()
+    }
+
+    /// Fails unless the index may have the paths that the pass has found.
+    fn claim_memory(&mut self) -> Result<(), SourceError> {
         let files = self.draft.files();
-        let new = self.pass.changed.keys().filter(|path| files.get(path).is_none());
-        let further = new.chain(self.tracking.left_out.keys());
-        let entries: usize = files.len() + further.clone().count();
-        self.source.limits.check_entries(entries.saturating_sub(1) as u64)?;
-        let further_bytes: usize = further.map(Vec::len).sum();
-        self.source.limits.check_path_bytes(files.path_bytes + further_bytes as u64)
+        let new = self.pass.changed.keys().map(|path| &**path).filter(|it| files.get(it).is_none());
+        let further = new.chain(self.tracking.left_out.keys().map(Vec::as_slice));
+        let known = Paths { count: files.len() as u64, bytes: files.path_bytes };
+        let paths: Paths = further.fold(known, Paths::and);
+        self.check_limits(paths)?;
+        let Some((memory, fleet)) = self.source.memory else { return Ok(()) };
+        let bytes = usize::try_from(paths.memory() + files.hash_bytes()).unwrap_or(usize::MAX);
+        let claim: &mut Claim =
+            self.tracking.claim.get_or_insert_with(|| Claim::new(memory, fleet));
+        if claim.resize(bytes) { Ok(()) } else { Err(SourceError::ShareUsedUp) }
+    }
+
+    fn check_limits(&self, paths: Paths) -> Result<(), SourceError> {
+        let Source { limits, memory, .. } = self.source;
+        // One of the paths is HOME itself.
+        limits.check_entries(paths.count.saturating_sub(1))?;
+        limits.check_path_bytes(paths.bytes)?;
+        if memory.is_some() && paths.memory() > limits.index_bytes {
+            return Err(SourceError::IndexTooLarge { max: limits.index_bytes });
+        }
+        Ok(())
     }
 
     /// Counts a path before it takes memory. The paths of the index count only at the end of the
     /// search, because some of them may be gone.
     fn count_new_path(&mut self, path: &[u8]) -> Result<(), SourceError> {
-        self.pass.new_path_bytes += path.len() as u64;
-        self.source.limits.check_path_bytes(self.pass.new_path_bytes)
+        self.pass.new_paths = self.pass.new_paths.and(path);
+        self.check_limits(self.pass.new_paths)
+    }
+
+    /// Returns the name that the pass or the index has for a path, or else a new name.
+    fn name(&self, path: &[u8]) -> Name {
+        let found: Option<Name> = self.pass.changed.get_key_value(path).map(|it| it.0.clone());
+        found.unwrap_or_else(|| self.draft.files().name(path))
     }
 
     /// Returns whether the copy has the directory that contains `path`.
@@ -305,8 +352,8 @@ impl Reading<'_> {
                     return source.limits.check_entries(self.tracking.left_out.len() as u64);
                 }
                 Seen::Opened(opened) => {
-                    if self.tracking.watch.as_ref().is_some_and(|it| it.add(opened, path).is_err())
-                    {
+                    let watch: Option<&Watch> = self.tracking.watch.as_ref();
+                    if watch.is_some_and(|it| it.add(opened, self.name(path)).is_err()) {
                         (self.tracking.watch, self.tracking.refused) = (None, Some(Instant::now()));
                     }
                     // The directory may have changed before it was watched.
@@ -355,15 +402,16 @@ impl Reading<'_> {
             self.remove(path)?;
         }
         let changed = match about.kind {
-            Kind::Directory => Changed::Directory(*about),
-            Kind::Link => Changed::Link(*about),
+            Kind::Directory => Changed::Directory(Box::new(*about)),
+            Kind::Link => Changed::Link(Box::new(*about)),
             Kind::File | Kind::Other => {
                 self.note_names(Some(about));
                 self.note_names(origin.flatten().map(|origin| origin.about).as_ref());
                 Changed::File
             }
         };
-        if self.pass.changed.insert(path.to_vec(), changed).is_none() && origin.is_none() {
+        let name: Name = self.name(path);
+        if self.pass.changed.insert(name, changed).is_none() && origin.is_none() {
             self.count_new_path(path)?;
         }
         Ok(())

@@ -12,7 +12,7 @@ use crate::{
 const LISTED_ZEROS_MAX: u64 = 64;
 
 /// The blocks of a file that do not consist of zeros: their numbers, in order, and their hashes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hashes(Vec<(u32, Hash)>);
 
 /// Returns the number of the block at `offset` in a file of `size` bytes. The number always fits,

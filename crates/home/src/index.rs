@@ -31,7 +31,10 @@ pub(crate) const IN_FLIGHT_NS: i64 = 60_000_000_000;
 /// Further files have no hashes, and travel whole when they change.
 const HASHES_MAX: usize = 8 << 20;
 
-/// A path below HOME. The tables of an index share it.
+/// Memory of one hash with the number of its block, in bytes.
+const HASH_BYTES: u64 = 20;
+
+/// A path below HOME. The tables of an index and of a round share it, because paths may be long.
 pub(crate) type Name = Arc<[u8]>;
 
 /// List of everything that a copy has, with the hashes of the files' blocks, and of the paths that
@@ -47,7 +50,8 @@ pub struct Index {
 /// The files, directories and links of a copy.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
-    entries: BTreeMap<Name, Entry>,
+    /// The entries are boxed, because the nodes of a tree are about half empty.
+    entries: BTreeMap<Name, Box<Entry>>,
     /// The names of all regular files, by their inodes in HOME.
     names: BTreeSet<(u64, Name)>,
     /// The entries that lack something.
@@ -60,7 +64,7 @@ pub(crate) struct Files {
     /// Sum of the digests of all entries.
     pub(crate) digest: u64,
     /// Number of the latest walk through HOME or through a directory in it.
-    walk: u64,
+    walk: u32,
 }
 
 /// Content of a copy at a path.
@@ -81,7 +85,7 @@ pub(crate) struct Entry {
     /// Reason why the copy lacks a part of the entry.
     pub(crate) lacks: Option<Reason>,
     /// Number of the last walk that has found the path in HOME.
-    pub(crate) walk: u64,
+    pub(crate) walk: u32,
 }
 
 /// A file, directory or link in HOME at the time at which it was read.
@@ -125,6 +129,11 @@ impl Entry {
     fn hash_count(&self) -> usize {
         self.hashes.as_ref().map_or(0, Hashes::len)
     }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        let content = |it: &Self| (it.size, it.content, it.is_further_name);
+        content(self) == content(other) && self.hashes == other.hashes
+    }
 }
 
 impl Index {
@@ -136,7 +145,7 @@ impl Index {
             let content = hashes.as_ref().map_or(0, Hashes::digest);
             let entry =
                 Entry { size: file.size, content, hashes, is_further_name, ..Entry::default() };
-            self.files.replace(&file.path.into(), Some(entry));
+            self.files.replace(&file.path.into(), Some(Box::new(entry)));
         }
     }
 
@@ -161,7 +170,17 @@ impl Index {
 
 impl Files {
     pub(crate) fn get(&self, path: &[u8]) -> Option<&Entry> {
-        self.entries.get(path)
+        self.entries.get(path).map(Box::as_ref)
+    }
+
+    /// Returns the name that the index has for a path, or else a new name.
+    pub(crate) fn name(&self, path: &[u8]) -> Name {
+        self.entries.get_key_value(path).map_or_else(|| path.into(), |(name, _)| name.clone())
+    }
+
+    /// Returns the memory of all hashes, in bytes.
+    pub(crate) fn hash_bytes(&self) -> u64 {
+        self.hashes as u64 * HASH_BYTES
     }
 
     /// Returns the number of entries, with HOME itself.
@@ -187,7 +206,7 @@ impl Files {
 
     /// Returns all paths in a directory, at any depth and in order.
     pub(crate) fn below(&self, path: &[u8]) -> impl Iterator<Item = (&Name, &Entry)> {
-        self.entries.range::<[u8], _>(below(path).bounds())
+        self.entries.range::<[u8], _>(below(path).bounds()).map(|(name, entry)| (name, &**entry))
     }
 
     /// Returns all paths after `path`, in order.
@@ -196,7 +215,7 @@ impl Files {
     }
 
     /// Sets or removes an entry, and returns the previous one.
-    fn replace(&mut self, path: &Name, entry: Option<Entry>) -> Option<Entry> {
+    fn replace(&mut self, path: &Name, entry: Option<Box<Entry>>) -> Option<Box<Entry>> {
         let previous = self.entries.remove(path);
         if let Some(previous) = &previous {
             self.bytes -= previous.bytes();
@@ -224,11 +243,19 @@ impl Files {
     }
 }
 
+/// The way back from one change of an index.
+enum Undo {
+    Restore(Option<Box<Entry>>),
+    /// Keeps only the content of the entry. The first round after a list changes each entry like
+    /// this, and would otherwise hold the index twice.
+    ForgetOrigin,
+}
+
 /// Changes of an index. They are undone when this value is dropped, unless they were committed.
 pub(crate) struct Draft<'a> {
     files: &'a mut Files,
-    /// Each changed path with its previous entry, in the order of the changes.
-    previous: Vec<(Name, Option<Entry>)>,
+    /// Each changed path with the way back, in the order of the changes.
+    previous: Vec<(Name, Undo)>,
 }
 
 impl<'a> Draft<'a> {
@@ -253,14 +280,20 @@ impl<'a> Draft<'a> {
 
     /// Undoes all changes except the first `count`.
     pub(crate) fn undo_after(&mut self, count: usize) {
-        for (path, previous) in self.previous.drain(count..).rev() {
+        for (path, undo) in self.previous.drain(count..).rev() {
+            let previous: Option<Box<Entry>> = match undo {
+                Undo::Restore(previous) => previous,
+                Undo::ForgetOrigin => self.files.replace(&path, None).map(|entry| {
+                    Box::new(Entry { origin: None, details: 0, lacks: None, ..*entry })
+                }),
+            };
             self.files.replace(&path, previous);
         }
     }
 
     /// Starts a walk through a directory.
     pub(crate) fn start_walk(&mut self) {
-        self.files.walk += 1;
+        self.files.walk = self.files.walk.wrapping_add(1);
     }
 
     /// Records that the walk has found `path`, and returns the entry.
@@ -277,10 +310,13 @@ impl<'a> Draft<'a> {
     }
 
     /// Sets or removes an entry.
-    pub(crate) fn set(&mut self, path: &[u8], entry: Option<Entry>) {
-        let path = Name::from(path);
-        let previous = self.files.replace(&path, entry);
-        self.previous.push((path, previous));
+    pub(crate) fn set(&mut self, path: &Name, entry: Option<Entry>) {
+        let previous: Option<Box<Entry>> = self.files.replace(path, entry.map(Box::new));
+        let listed = previous.as_ref().filter(|it| it.origin.is_none());
+        let is_confirmed: bool =
+            listed.is_some_and(|it| self.files.get(path).is_some_and(|now| it.has_content_of(now)));
+        let undo: Undo = if is_confirmed { Undo::ForgetOrigin } else { Undo::Restore(previous) };
+        self.previous.push((path.clone(), undo));
     }
 }
 

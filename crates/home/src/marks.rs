@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::index::Name;
+
 /// Maximum size of the marks of one HOME, in bytes. A walk through HOME replaces more.
 const BYTES_MAX: usize = 8 << 20;
 /// Assumed size of a mark without its path, in bytes.
@@ -23,7 +25,7 @@ impl Mark {
 /// The marked paths of one HOME.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
-    paths: BTreeMap<Vec<u8>, Mark>,
+    paths: BTreeMap<Name, Mark>,
     bytes: usize,
     /// True if changes may lack a mark, so that only a walk through HOME finds them.
     pub(crate) needs_walk: bool,
@@ -40,14 +42,20 @@ impl Marks {
         }
     }
 
-    pub(crate) fn add(&mut self, path: &[u8], mark: Mark) {
-        if let Some(known) = self.paths.get_mut(path) {
+    /// Marks a path. Pass the index's [`Name`] where there is one, so that the path is not copied.
+    pub(crate) fn add(&mut self, path: impl AsRef<[u8]> + Into<Name>, mark: Mark) {
+        if let Some(known) = self.paths.get_mut(path.as_ref()) {
             known.is_written |= mark.is_written;
             known.is_replaced |= mark.is_replaced;
         } else {
-            self.bytes += path.len() + MARK_BYTES;
-            self.paths.insert(path.to_vec(), mark);
+            self.bytes += path.as_ref().len() + MARK_BYTES;
+            self.paths.insert(path.into(), mark);
         }
+    }
+
+    /// Takes over the marked paths of `other`.
+    pub(crate) fn add_all(&mut self, other: Self) {
+        other.paths.into_iter().for_each(|(path, mark)| self.add(path, mark));
     }
 
     /// Adds the marks that events have caused.
@@ -60,7 +68,7 @@ impl Marks {
 
     /// Returns all marks. A directory comes before its content.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Mark)> {
-        self.paths.iter().map(|(path, mark)| (path.as_slice(), *mark))
+        self.paths.iter().map(|(path, mark)| (&**path, *mark))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

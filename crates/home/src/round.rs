@@ -23,8 +23,8 @@ use crate::{
     Freezer, Index, Round, Source, SourceError,
     blocks::BlockReader,
     error::At,
-    finding::{Changed, Tracking},
-    index::Draft,
+    finding::{Changed, Paths, Tracking},
+    index::{Draft, Name},
     marks::Marks,
     open_files::Listed,
     outbox::Outbox,
@@ -80,12 +80,12 @@ pub(crate) struct Reading<'a> {
     pub(crate) reader: BlockReader,
     pub(crate) unsynced: Unsynced,
     /// Directories in which something has changed.
-    pub(crate) directories: BTreeSet<Vec<u8>>,
+    pub(crate) directories: BTreeSet<Name>,
     /// Directories whose own times or attributes have changed. All others have the same names as
     /// before, and need no sync.
-    pub(crate) modified_directories: BTreeSet<Vec<u8>>,
+    pub(crate) modified_directories: BTreeSet<Name>,
     /// Further names of files, each with the name that has the content. They are sent last.
-    pub(crate) hard_links: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) hard_links: BTreeMap<Name, Name>,
     /// Paths for the next pass, besides those that events will name.
     pub(crate) next: Marks,
     /// Paths that the frozen pass has to read again.
@@ -111,9 +111,9 @@ pub(crate) struct Pass {
     /// True once the pass has listed the mappings of the agent.
     pub(crate) has_looked: bool,
     /// Paths to read.
-    pub(crate) changed: BTreeMap<Vec<u8>, Changed>,
-    /// Length of the paths that the pass has found and that the index lacks, in bytes.
-    pub(crate) new_path_bytes: u64,
+    pub(crate) changed: BTreeMap<Name, Changed>,
+    /// The paths that the pass has found and that the index lacks.
+    pub(crate) new_paths: Paths,
     /// Inodes of files with several names, of which one name has changed.
     pub(crate) linked: BTreeSet<u64>,
     /// Number of bytes that were read, and [`LOOK_BYTES`] for each path.
@@ -211,7 +211,7 @@ impl<'a> Reading<'a> {
         let is_early: bool = self.is_hurried && !is_frozen;
         let compared: usize = if is_early { 0 } else { self.mark_unreported(&mut unreported)? };
         let mut marks = self.take_marks();
-        unreported.iter().for_each(|(path, mark)| marks.add(path, mark));
+        marks.add_all(unreported);
         if marks.needs_walk && !may_walk {
             return Err(SourceError::EventsLost);
         }

@@ -18,7 +18,7 @@ use crate::{
     extended::{self, Found},
     finding::Changed,
     hashes::Hashes,
-    index::{Entry, Origin},
+    index::{Entry, Name, Origin},
     large_files,
     left_out::Reason,
     marks::Mark,
@@ -53,8 +53,8 @@ impl Reading<'_> {
                 continue;
             }
             match changed {
-                Changed::Directory(about) => self.send_directory(&path, about)?,
-                Changed::Link(about) => self.send_link(&path, about)?,
+                Changed::Directory(about) => self.send_directory(&path, *about)?,
+                Changed::Link(about) => self.send_link(&path, *about)?,
                 Changed::File => self.send_file(&path, &mut first_names)?,
             }
         }
@@ -66,12 +66,13 @@ impl Reading<'_> {
     /// A hard link must name its file in the last state, because a journal may be applied twice.
     pub(crate) fn send_rest(&mut self) -> Result<(), SourceError> {
         for (path, target) in std::mem::take(&mut self.hard_links) {
-            let inode = |path| Some(self.draft.files().get(path)?.about(Kind::File)?.inode);
+            let inode = |path: &[u8]| Some(self.draft.files().get(path)?.about(Kind::File)?.inode);
             if inode(&path) != inode(&target) {
                 // Somebody else has changed HOME during the last pass.
                 return Err(SourceError::EventsLost);
             }
             let kind = change::Kind::HardLink.into();
+            let (path, target) = (path.to_vec(), target.to_vec());
             self.outbox.put(Change { path, kind, target, ..Change::default() })?;
         }
         // The receiver changes the times of a directory when it replaces a file in it.
@@ -89,11 +90,11 @@ impl Reading<'_> {
 
     /// Records that the directory of `path` changes.
     pub(crate) fn touch_parent(&mut self, path: &[u8]) {
-        self.directories.insert(split(path).0.to_vec());
+        self.directories.insert(self.draft.files().name(split(path).0));
     }
 
-    fn send_directory(&mut self, path: &[u8], about: Attributes) -> Result<(), SourceError> {
-        self.modified_directories.insert(path.to_vec());
+    fn send_directory(&mut self, path: &Name, about: Attributes) -> Result<(), SourceError> {
+        self.modified_directories.insert(path.clone());
         let found = match self.tree.directory(path) {
             // Another file system is mounted here, or the next pass finds what is there instead.
             Err(error) if is_gone(error) => Found::default(),
@@ -102,7 +103,7 @@ impl Reading<'_> {
         let (entry, extended) = self.describe(about, found);
         if !self.has_header(path, &entry) {
             self.touch_parent(path);
-            self.directories.insert(path.to_vec());
+            self.directories.insert(path.clone());
             self.outbox
                 .put(Change { extended, ..header(path, change::Kind::Directory, &about) })?;
         }
@@ -110,7 +111,7 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn send_link(&mut self, path: &[u8], about: Attributes) -> Result<(), SourceError> {
+    fn send_link(&mut self, path: &Name, about: Attributes) -> Result<(), SourceError> {
         let target = match self.tree.target(path) {
             Err(error) if is_gone(error) || error == Errno::INVAL => return self.postpone(path),
             target => target.at_inner(path)?,
@@ -129,8 +130,8 @@ impl Reading<'_> {
     /// pass has sent each inode that has several names.
     fn send_file(
         &mut self,
-        path: &[u8],
-        first_names: &mut HashMap<u64, Vec<u8>>,
+        path: &Name,
+        first_names: &mut HashMap<u64, Name>,
     ) -> Result<(), SourceError> {
         let file = match self.tree.open(path, OFlags::RDONLY) {
             Err(Errno::XDEV) => return self.leave_out(path, Reason::Mounted),
@@ -149,7 +150,7 @@ impl Reading<'_> {
         // The file may get its proof in this round, and a failure must not forget the change.
         self.tracking.unsent.add_limited(path, Mark::default());
         if self.is_hurried && !self.pass.is_frozen && self.is_busy(path, &about) {
-            self.next.add(path, Mark::WRITTEN);
+            self.next.add(path.clone(), Mark::WRITTEN);
             return Ok(());
         }
         self.look_at_processes()?;
@@ -159,13 +160,13 @@ impl Reading<'_> {
         }
         let (mut entry, extended) = self.describe(about, extended::read(&file).at_inner(path)?);
         let first = (about.links > 1)
-            .then(|| first_names.entry(about.inode).or_insert_with(|| path.to_vec()).clone());
+            .then(|| first_names.entry(about.inode).or_insert_with(|| path.clone()).clone());
         if let Some(first) = first.filter(|first| first != path) {
             if self.source.reader.takes_hard_links {
                 self.touch_parent(path);
                 let content = self.draft.files().get(&first).map_or(0, |it| it.content);
                 self.set(path, Entry { is_further_name: true, content, ..entry });
-                self.hard_links.insert(path.to_vec(), first);
+                self.hard_links.insert(path.clone(), first);
                 return Ok(());
             }
             entry.lacks = Some(Reason::HardLink);
@@ -310,11 +311,11 @@ impl Reading<'_> {
         self.draft.files().get(path).is_some_and(|known| key(known) == key(entry))
     }
 
-    fn set(&mut self, path: &[u8], entry: Entry) {
+    fn set(&mut self, path: &Name, entry: Entry) {
         if entry.origin.is_some_and(|origin| !origin.is_current(&origin.about, origin.was_running))
         {
             // The times of this path would not show a further change.
-            self.next.add(path, Mark::default());
+            self.next.add(path.clone(), Mark::default());
         }
         self.hard_links.remove(path);
         self.draft.set(path, Some(entry));

@@ -1,13 +1,19 @@
 //! Reads a HOME and finds what differs from a copy.
 
-use std::{fmt, fs::File, io, num::NonZeroUsize, path::Path, time::Duration};
+use std::{fmt, fs::File, io, num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
 
 use fleet_proto::home::Change;
-use fleet_types::limits::{FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX, HOME_PATH_BYTES_MAX};
+use fleet_types::{
+    FleetName,
+    limits::{
+        FREEZE_SECONDS_MAX, HOME_ENTRIES_MAX, HOME_INDEX_BYTES_MAX, HOME_INDEX_PATH_BYTES,
+        HOME_PATH_BYTES_MAX,
+    },
+};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
-    Digests, Index, Skip, Watcher,
+    Digests, Index, IndexMemory, Skip, Watcher,
     attributes::{Attributes, Kind},
     error::{At, FileError},
     left_out::Reason,
@@ -88,6 +94,9 @@ pub struct Source<'a> {
     pub limits: Limits,
     /// Reports the changes of HOME. Without a watcher, each pass walks through HOME.
     pub watcher: Option<&'a Watcher>,
+    /// The pool that counts the index, and the fleet of HOME. None for a single transfer, which
+    /// must not fail because of other HOMEs.
+    pub memory: Option<(&'a Arc<IndexMemory>, &'a FleetName)>,
     /// Abilities of the node with the copy. They must be the same in all rounds with one index.
     pub reader: Abilities,
     /// Digests from earlier reads of HOME, by which a round tells damage from a change.
@@ -118,6 +127,8 @@ pub struct Limits {
     pub entries: u64,
     /// Maximum length of all their paths, in bytes.
     pub path_bytes: u64,
+    /// Maximum memory for the paths of an index that [`Source::memory`] counts, in bytes.
+    pub index_bytes: u64,
     /// Maximum time for which the agent stands still, unless [`Freezer::prolong`] allows more.
     pub frozen: Duration,
     /// The same for a second attempt, in a round that has sent so much that it must not fail.
@@ -143,6 +154,7 @@ impl Default for Limits {
         Self {
             entries: HOME_ENTRIES_MAX,
             path_bytes: HOME_PATH_BYTES_MAX,
+            index_bytes: HOME_INDEX_BYTES_MAX,
             frozen: Duration::from_millis(250),
             frozen_long: Duration::from_secs(FREEZE_SECONDS_MAX),
             sweep_rounds: NonZeroUsize::new(SWEEP_ROUNDS),
@@ -178,12 +190,27 @@ pub enum SourceError {
         /// The limit.
         max: u64,
     },
-    /// The index of HOME would take too much memory.
+    /// The paths in HOME are too long together.
     #[error("HOME has more than {max} bytes in the paths of its files: {SHRINK}")]
     PathsTooLong {
         /// The limit.
         max: u64,
     },
+    /// The index of HOME would take too much memory.
+    #[error(
+        "HOME has more than {max} bytes in its index, where each file takes \
+         {HOME_INDEX_PATH_BYTES} bytes and its path: {SHRINK}"
+    )]
+    IndexTooLarge {
+        /// The limit.
+        max: u64,
+    },
+    /// The indexes of all HOMEs on the node would take too much memory.
+    #[error(
+        "HOME has more than its fleet's share of the node's memory for indexes allows: delete \
+         files in the HOMEs of this fleet, or move other agents off the node"
+    )]
+    ShareUsedUp,
     /// A file differs from its stored digest, and the copy lacks the sound version.
     #[error(
         "{path} in HOME has changed without a write, so its disk has damaged it: restore or delete \
@@ -259,6 +286,7 @@ impl<'a> Source<'a> {
             uid,
             limits: Limits::default(),
             watcher: None,
+            memory: None,
             reader,
             stored: Digests::default(),
             numbering: None,

@@ -88,7 +88,7 @@ impl Unwatched {
     /// Marks all unwatched files for a comparison, and returns their number.
     pub(crate) fn mark(&self, files: &Files, marks: &mut Marks) -> usize {
         let paths = self.inodes.iter().flat_map(|inode| files.names_of(*inode));
-        paths.for_each(|path| marks.add(path, Mark::default()));
+        paths.for_each(|path| marks.add(path.clone(), Mark::default()));
         self.inodes.len()
     }
 

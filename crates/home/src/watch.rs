@@ -34,6 +34,7 @@ use rustix::{
 
 use crate::{
     Skip,
+    index::Name,
     marks::{Mark, Marks},
     tree::{Tree, split},
     watchers::Watches,
@@ -88,7 +89,7 @@ pub(crate) struct Shared {
 struct State {
     /// The path that each [`Watch`] has for a directory, by the kernel's number of the directory.
     /// A HOME has two watches while two nodes copy it.
-    directories: HashMap<i32, Vec<(u64, Vec<u8>)>>,
+    directories: HashMap<i32, Vec<(u64, Name)>>,
     homes: HashMap<u64, Watched>,
     last_id: u64,
 }
@@ -222,7 +223,7 @@ impl State {
             }
             if !name.is_empty() {
                 let slash: &[u8] = if parent.is_empty() { b"" } else { b"/" };
-                let path = [parent, slash, name].concat();
+                let path = [&**parent, slash, name].concat();
                 home.marks.add_limited(&path, mark);
                 if let Some(listener) = home.listener.take_if(|it| is_write(&path, mark, &it.skip))
                 {
@@ -259,7 +260,7 @@ impl Watch {
 
     /// Watches an open directory, or notes its new path. Call this method before the directory is
     /// listed, so that each change is either in the list or in an event.
-    pub(crate) fn add(&self, directory: &OwnedFd, path: &[u8]) -> io::Result<()> {
+    pub(crate) fn add(&self, directory: &OwnedFd, path: Name) -> io::Result<()> {
         // The agent could lead a path elsewhere, but not a descriptor.
         self.insert(format!("/proc/self/fd/{}", directory.as_raw_fd()).as_bytes(), EVENTS, path)
     }
@@ -273,14 +274,14 @@ impl Watch {
         let Ok(parent) = tree.directory(parent) else { return Ok(false) };
         let file: Vec<u8> =
             [format!("/proc/self/fd/{}/", parent.as_raw_fd()).as_bytes(), name].concat();
-        match self.insert(&file, FILE_EVENTS, &inode.to_ne_bytes()) {
+        match self.insert(&file, FILE_EVENTS, inode.to_ne_bytes().into()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             inserted => inserted?,
         }
         Ok(statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|it| it.st_ino == inode))
     }
 
-    fn insert(&self, watched: &[u8], events: WatchFlags, path: &[u8]) -> io::Result<()> {
+    fn insert(&self, watched: &[u8], events: WatchFlags, path: Name) -> io::Result<()> {
         let mut state = self.shared.state();
         let number = inotify::add_watch(&self.shared.queue, watched, events)?;
         let is_new: bool = !state.directories.contains_key(&number);
@@ -290,7 +291,8 @@ impl Watch {
         }
         let paths = state.directories.entry(number).or_default();
         paths.retain(|(id, _)| *id != self.id);
-        paths.push((self.id, path.to_vec()));
+        paths.reserve_exact(1);
+        paths.push((self.id, path));
         state.homes.entry(self.id).or_default().directories.insert(number);
         Ok(())
     }

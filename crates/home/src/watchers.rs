@@ -1,13 +1,14 @@
 //! Shares the kernel's queues of events and its watches among the fleets of a node.
 //!
 //! A queue that overflows costs each of its HOMEs a walk, and one process can fill a queue within
-//! milliseconds. So each fleet has queues of its own, for as long as the kernel allows further
-//! ones. The watches are a pool by the rule of [`fleet_types::share`].
+//! milliseconds. So each fleet has queues of its own, and the node raises the kernel's limit of
+//! queues when that is necessary. The watches are a pool by the rule of [`fleet_types::share`].
 
 use std::{
     collections::BTreeMap,
     fs, io,
     os::fd::OwnedFd,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -24,6 +25,13 @@ use crate::{Watcher, watch::Shared};
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// Time after which the thread checks whether the watchers still exist.
 const IDLE: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
+/// Maximum number of fleets with queues of their own. One thread polls all queues.
+const FLEETS_MAX: usize = 1_024;
+/// A fleet has two queues, and other programs keep as many.
+const QUEUES_PER_FLEET: usize = 4;
+/// The kernel's limits for all processes of a user.
+const WATCHES_LIMIT: &str = "/proc/sys/fs/inotify/max_user_watches";
+const QUEUES_LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
 
 /// The watches of one kind that all fleets have together.
 #[derive(Debug)]
@@ -53,8 +61,8 @@ impl Watches {
 pub struct Watchers {
     /// The watches of directories, and those of files.
     watches: [Arc<Watches>; 2],
-    /// Maximum number of fleets with queues of their own.
-    fleets_max: usize,
+    /// The file with the kernel's limit of queues.
+    queues_limit: PathBuf,
     by_fleet: Mutex<BTreeMap<FleetName, Watcher>>,
     /// Serves all further fleets together.
     common: Watcher,
@@ -62,10 +70,8 @@ pub struct Watchers {
     added: OwnedFd,
 }
 
-/// Reads one of the kernel's limits for all processes of a user.
-fn allowed(name: &str) -> io::Result<usize> {
-    let text: String = fs::read_to_string(format!("/proc/sys/fs/inotify/{name}"))?;
-    text.trim().parse().map_err(io::Error::other)
+fn read_limit(file: &Path) -> io::Result<usize> {
+    fs::read_to_string(file)?.trim().parse().map_err(io::Error::other)
 }
 
 impl Watchers {
@@ -74,9 +80,9 @@ impl Watchers {
     /// With their reserves, directories get half of the user's watches and files three eighths.
     /// Other programs keep the rest, and half of the user's queues.
     pub fn start() -> io::Result<Arc<Self>> {
-        let watches: usize = allowed("max_user_watches")?;
-        let fleets_max: usize = allowed("max_user_instances")? / 4;
-        let watchers = Arc::new(Self::new([watches / 5 * 2, watches / 10 * 3], fleets_max)?);
+        let watches: usize = read_limit(WATCHES_LIMIT.as_ref())?;
+        let watches_max: [usize; 2] = [watches / 5 * 2, watches / 10 * 3];
+        let watchers = Arc::new(Self::new(watches_max, QUEUES_LIMIT.into())?);
         let weak: Weak<Self> = Arc::downgrade(&watchers);
         std::thread::Builder::new().name("home-events".into()).spawn(move || {
             while let Some(watchers) = weak.upgrade() {
@@ -86,15 +92,23 @@ impl Watchers {
         Ok(watchers)
     }
 
-    pub(crate) fn new(watches_max: [usize; 2], fleets_max: usize) -> io::Result<Self> {
+    pub(crate) fn new(watches_max: [usize; 2], queues_limit: PathBuf) -> io::Result<Self> {
         let watches: [Arc<Watches>; 2] = watches_max.map(Watches::new);
         let common: Watcher = Watcher::new(watches.clone())?;
         let added: OwnedFd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        Ok(Self { watches, fleets_max, by_fleet: Mutex::default(), common, added })
+        Ok(Self { watches, queues_limit, by_fleet: Mutex::default(), common, added })
     }
 
     fn by_fleet(&self) -> MutexGuard<'_, BTreeMap<FleetName, Watcher>> {
         self.by_fleet.lock().expect("no holder panics")
+    }
+
+    /// Returns whether this number of fleets can have queues. Raises the kernel's limit if it must.
+    fn make_room(&self, fleets: usize) -> bool {
+        let needed: usize = fleets * QUEUES_PER_FLEET;
+        let raise = || fs::write(&self.queues_limit, needed.next_power_of_two().to_string());
+        fleets <= FLEETS_MAX
+            && read_limit(&self.queues_limit).is_ok_and(|it| it >= needed || raise().is_ok())
     }
 
     /// Returns the watcher for the HOMEs of a fleet.
@@ -103,7 +117,7 @@ impl Watchers {
         if let Some(known) = by_fleet.get(fleet) {
             return known.clone();
         }
-        let own = (by_fleet.len() < self.fleets_max).then(|| Watcher::new(self.watches.clone()));
+        let own = self.make_room(by_fleet.len() + 1).then(|| Watcher::new(self.watches.clone()));
         let Some(Ok(own)) = own else { return self.common.clone() };
         by_fleet.insert(fleet.clone(), own.clone());
         // This fails only if the thread has yet to read an earlier signal.

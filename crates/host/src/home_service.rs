@@ -28,6 +28,7 @@ use fleet_proto::{
         home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
+use fleet_runtime::held_back;
 use fleet_types::{AgentId, NodeId, Principal, StateNumber, limits::HOME_AGE_MAX_S};
 use prost::Message;
 use tokio::{runtime::Handle, sync::mpsc};
@@ -407,6 +408,9 @@ impl Call {
             self.copy.swept = Some(Instant::now());
         }
         source.watcher = watcher.as_ref();
+        // An agent that waits for its start gets its HOME in any case.
+        source.memory =
+            (is_home && !self.start.inherits).then_some((&serving.memory, &agent.fleet));
         source.reader = self.copy.abilities;
         // Later rounds read only files that have changed.
         if is_home && (self.copy.base == 0 || host.homes().is_home_damaged(agent)) {
@@ -430,15 +434,15 @@ impl Call {
             self.answers.blocking_send(Ok(response)).map_err(io::Error::other)
         };
         let round = source.sync(&mut self.copy.index, freezer, &mut send);
-        if matches!(round, Err(SourceError::Damaged { .. })) {
-            host.homes().note_damaged_home(agent);
+        match &round {
+            Err(SourceError::Damaged { .. }) => host.homes().note_damaged_home(agent),
+            Err(SourceError::ShareUsedUp) => held_back::note(&agent.fleet, "memory for indexes"),
+            Ok(round) if source.watcher.is_some() && !round.is_watched => {
+                held_back::note(&agent.fleet, "watches (fs.inotify.max_user_watches)");
+            }
+            _ => {}
         }
-        let round = round.map_err(not_read)?;
-        if source.watcher.is_some() && !round.is_watched && self.copy.synced.is_none() {
-            let advice = "raise the sysctl fs.inotify.max_user_watches";
-            tracing::warn!(%agent, advice, "a HOME cannot be watched, so each round walks it");
-        }
-        Ok(round)
+        round.map_err(not_read)
     }
 }
 

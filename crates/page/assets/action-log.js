@@ -18,7 +18,8 @@ const OUTCOMES = {
 /** @type {(action: Action, namesAgent: boolean) => HTMLElement} */
 function actionRow({ agent, time, tool, outcome }, namesAgent) {
   const name = element("b", tool);
-  const words = outcome ? [name, ` ${OUTCOMES[outcome] ?? `ended as ${outcome}`}`] : ["Asked for ", name];
+  const call = outcome ? [name, ` ${OUTCOMES[outcome] ?? `ended as ${outcome}`}`] : ["Asked for ", name];
+  const words = outcome === "dropped" ? ["Actions are missing here, because a disk was slow or full"] : call;
   const facts = [namesAgent && agent, clock(Date.parse(time))].filter(Boolean).join(" · ");
   return element("li.entry", element("div", element("span", words), element("p.dim", facts)));
 }

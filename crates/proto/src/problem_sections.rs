@@ -51,6 +51,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         "reference/nodes.md#voters-and-their-leader",
         &["VOTER_DIFFERS", "VOTER_STALLED", "NOTHING_COMMITS"],
     ),
+    ("reference/nodes.md#shares-of-a-node", &["FLEET_HELD_BACK"]),
     ("reference/nodes.md#ports", &["PORT_BLOCKED"]),
     ("reference/problems.md#models", &["MODEL_ENTRY_DOWN"]),
     ("reference/problems.md#cluster-and-nodes", &["LEADER_STUCK", "RUNTIME_DIFFERS"]),

@@ -119,6 +119,7 @@ pub const KINDS: &[ProblemKind] = &[
     kind("NOTIFIER_FAILING", Warning, "notifications to {} fail", "notify test {}"),
     kind("NODE_CROWDED", Warning, "agents on {} wait for their turn", "node get {}"),
     kind("NODE_PLACES_TAKEN", Warning, "calls on {} wait for a free place", "node get {}"),
+    kind("FLEET_HELD_BACK", Warning, "{} has used up its share of a node", "agent list {}"),
     kind("NODE_MEMORY_LOW", Warning, "{} has little memory left", "node get {}"),
     kind("SWAP_FULL", Warning, "the swap of {} is nearly full", "node get {}"),
     kind("SWAP_LOST", Warning, "{} has lost swap that its agents need", "node get {}"),

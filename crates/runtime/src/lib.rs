@@ -3,6 +3,7 @@
 
 pub mod clock;
 mod config;
+pub mod held_back;
 pub mod journal;
 pub mod priority;
 pub mod stop_signal;

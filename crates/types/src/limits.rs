@@ -150,6 +150,10 @@ pub const HOME_ENTRIES_MAX: u64 = 1_000_000;
 /// Maximum length of all paths in a HOME that is copied, in bytes. The daemon of the agent's node
 /// has them in its memory.
 pub const HOME_PATH_BYTES_MAX: u64 = 64 << 20;
+/// Maximum memory that the paths of a HOME take in the index of a copy that is kept current.
+pub const HOME_INDEX_BYTES_MAX: u64 = 160 << 20;
+/// Memory that such an index and its round take for each path, besides the path's own bytes.
+pub const HOME_INDEX_PATH_BYTES: u64 = 384;
 /// Maximum size of an imported HOME, in bytes.
 pub const HOME_IMPORT_BYTES_MAX: u64 = 256 << 30;
 /// Maximum number of stored events. When there are more, the oldest event of the most frequent kind

@@ -8,6 +8,7 @@
 //! - `voter_problems.rs` and `differing_voters.rs` find the problems of consensus.
 //! - `memory_problems.rs` finds the problems about memory and swap.
 //! - `disk_problems.rs` finds the problems about the room on disks.
+//! - `held_fleets.rs` names the fleets that have reached their share of a node.
 //! - `webhook_problems.rs` finds the problems about webhooks.
 //! - `route_problems.rs` finds the problems about model routes.
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
@@ -29,6 +30,7 @@ pub(crate) mod differing_voters;
 pub(crate) mod disk_problems;
 pub(crate) mod domain_problems;
 pub(crate) mod guest_problems;
+pub(crate) mod held_fleets;
 pub(crate) mod listing;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;

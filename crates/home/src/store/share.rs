@@ -109,7 +109,7 @@ impl Work {
             Ok(())
         })?;
         let is_shared =
-            |it: &Linked| it.about.links > it.names.len() as u64 || it.about.uid != owner;
+            |it: &Linked| it.about.links as usize > it.names.len() || it.about.uid != owner;
         let shared: Vec<Linked> = linked.into_values().filter(is_shared).collect();
         // The next operation deletes the unfinished copies if they cannot be deleted now.
         self.unshare(&tree, &shared, owner).inspect_err(|_| drop(self.trash.empty()))?;

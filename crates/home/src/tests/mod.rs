@@ -9,6 +9,7 @@ mod hidden_writes;
 mod hostile;
 mod hurrying;
 mod installing;
+mod memory;
 mod moving;
 mod points;
 mod power_cuts;

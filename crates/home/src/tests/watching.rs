@@ -304,23 +304,32 @@ fn of_fleet(watchers: &Watchers, fleet: &str, directories: usize) -> (Fixture, b
 
 #[test]
 fn a_flood_of_events_spoils_only_the_fleets_that_share_its_queue() {
-    for fleets_max in [2, 0] {
-        let watchers = Watchers::new([1_000, 1_000], fleets_max).unwrap();
+    for can_raise in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let limit = folder.path().join("max_user_instances");
+        if can_raise {
+            fs::write(&limit, "1\n").unwrap();
+        }
+        let watchers = Watchers::new([1_000, 1_000], limit.clone()).unwrap();
         let [(noisy, _), (quiet, _)] = ["noisy", "quiet"].map(|it| of_fleet(&watchers, it, 2));
         let files = ["0/file", "1/file"].map(|it| fs::File::create(noisy.home.join(it)).unwrap());
         for file in files.iter().cycle().take(20_000) {
             std::os::unix::fs::FileExt::write_all_at(file, b"x", 0).unwrap();
         }
-        assert_eq!(quiet.index.has_no_events(), fleets_max > 0);
+        assert_eq!(quiet.index.has_no_events(), can_raise);
+        assert_eq!(fs::read_to_string(limit).ok().as_deref(), can_raise.then_some("8"));
     }
 }
 
 #[test]
 fn a_fleet_that_has_all_watches_leaves_a_small_fleet_its_share() {
-    let watchers = Watchers::new([128, 0], 3).unwrap();
+    let limit = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&limit, "128").unwrap();
+    let watchers = Watchers::new([128, 0], limit.path().into()).unwrap();
     let (greedy, is_watched) = of_fleet(&watchers, "greedy", 127);
     assert!(is_watched && !of_fleet(&watchers, "greedy", 0).1);
     assert!(of_fleet(&watchers, "small", 1).1 && !of_fleet(&watchers, "large", 100).1);
     drop(greedy);
     assert!(of_fleet(&watchers, "large", 127).1);
+    assert_eq!(fs::read_to_string(&limit).unwrap(), "128", "a higher limit stays");
 }

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::{Abilities, Index, Watcher, Watchers, permission::Readers};
+use fleet_home::{Abilities, Index, IndexMemory, Watcher, Watchers, permission::Readers};
 use fleet_types::{AgentId, NodeId, StateNumber};
 use tokio::sync::OwnedMutexGuard;
 
@@ -29,6 +29,8 @@ use crate::{
 const ROUNDS_MAX: usize = 6;
 /// Time after which an index is forgotten whose reader does not come back.
 const INDEX_KEPT: Duration = Duration::from_secs(600);
+/// The indexes of all copies may take the machine's memory divided by this number.
+const INDEX_MEMORY_PART: u64 = 4;
 /// Bytes that this node sends a second for copies, so that agents keep most of the network.
 const BYTES_PER_SECOND: u64 = 100 << 20;
 /// Bytes of each answer that do not wait for other answers, so that small changes travel at once.
@@ -104,6 +106,7 @@ type RoundLock = Arc<tokio::sync::Mutex<()>>;
 pub(crate) struct Serving {
     /// The copies on other nodes, each with the time of its last use.
     indexes: Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>,
+    pub(crate) memory: Arc<IndexMemory>,
     /// None if the kernel reports no changes, so that each round walks through its HOME.
     watchers: Option<Arc<Watchers>>,
     pub(crate) long_freezes: LongFreezes,
@@ -129,8 +132,12 @@ impl Serving {
         let watchers = Watchers::start().inspect_err(|error| {
             tracing::warn!(%error, "inotify is not available, so copies of large HOMEs are costly");
         });
+        let memory: u64 = fleet_process::capacity().memory_bytes / INDEX_MEMORY_PART;
+        // A machine whose memory is unknown refuses no index.
+        let memory: usize = memory.try_into().ok().filter(|it| *it > 0).unwrap_or(usize::MAX / 2);
         Self {
             indexes: Mutex::default(),
+            memory: IndexMemory::new(memory),
             watchers: watchers.ok(),
             long_freezes: LongFreezes::default(),
             written: Arc::default(),

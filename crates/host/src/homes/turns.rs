@@ -19,19 +19,24 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, LazyLock, Mutex, Weak},
+    time::Duration,
 };
 
+use fleet_runtime::held_back;
 use fleet_types::{FleetName, NodeId, share};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::{OwnedSemaphorePermit, Semaphore},
     task::JoinHandle,
+    time::timeout,
 };
 
 /// Most awaited rounds with one node.
 const AWAITED_MAX: usize = 128;
 /// Most rounds with one node for which the common turns did not suffice.
 const RESERVED_MAX: usize = 16;
+/// Wait of an awaited round for its turn from which on `status` names the fleet.
+const HELD_BACK: Duration = Duration::from_secs(3);
 /// Most threads of [`apart`]. Turns and start slots keep a node far below this number.
 const THREADS_MAX: usize = 8_192;
 
@@ -128,7 +133,13 @@ impl Turns {
     ) -> Option<T> {
         let when_awaited = async {
             awaited.await;
-            self.awaited.take(&party).await
+            let mut turn = std::pin::pin!(self.awaited.take(&party));
+            loop {
+                match timeout(HELD_BACK, &mut turn).await {
+                    Ok(turn) => return turn,
+                    Err(_) => held_back::note(&party.0, "turns for copies"),
+                }
+            }
         };
         let common = async {
             let _first = self.queueing.take(party.clone()).await;
@@ -153,11 +164,10 @@ mod tests {
     use std::{
         future::{pending, ready},
         sync::{Barrier, RwLock},
-        time::Duration,
     };
 
     use futures::future::join_all;
-    use tokio::{task::spawn_blocking, time::timeout};
+    use tokio::task::spawn_blocking;
 
     use super::*;
 
@@ -207,6 +217,16 @@ mod tests {
             assert!(passes(200, true, party("quiet", 1), is_awaited));
             assert!(passes(200, true, party("noisy", 2), is_awaited));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fleet_whose_awaited_round_gets_no_turn_is_reported() {
+        let (turns, party) = (Turns::new(0), party("waiting", 1));
+        let _reserved: Turn = turns.reserved.take(&party).await;
+        let _awaited =
+            join_all((0..share::most(AWAITED_MAX)).map(|_| turns.awaited.take(&party))).await;
+        assert!(timeout(2 * HELD_BACK, turns.run(party, ready(()), || ())).await.is_err());
+        assert_eq!(held_back::lately()["waiting"], "turns for copies");
     }
 
     #[test]

@@ -88,6 +88,7 @@ impl Host {
             full_disk: self.foreign_files.full_disk(),
             sync_ms: slowest_sync.map(|(ms, _)| ms),
             are_homes_slowest: slowest_sync.is_some_and(|(_, of_homes)| of_homes),
+            held_back: fleet_runtime::held_back::lately().into_iter().collect(),
             ..ReadLoadResponse::default()
         }
     }

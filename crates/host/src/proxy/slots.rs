@@ -44,6 +44,7 @@ impl Slots {
         let total: usize = fleets.values().map(sum).sum();
         let own = fleets.get(&id.fleet).map_or(0, sum);
         if !has_room(PROXY_CONNECTIONS_MAX, total + 1, own + 1) {
+            fleet_runtime::held_back::note(&id.fleet, "connections to allowed hosts");
             return Err(format!("fleet {} has its whole share of {own} connections", id.fleet));
         }
         let fleet = fleets.entry(id.fleet.clone()).or_insert_with(|| FleetUsage {
@@ -107,6 +108,7 @@ mod tests {
         let held = Vec::from_iter((0..40).map(|number| fill("greedy", number)));
         assert_eq!([held[0].len(), held[39].len()], [AGENT_PROXY_CONNECTIONS_MAX, 0]);
         assert!(!fill("other", 0).is_empty());
+        assert_eq!(fleet_runtime::held_back::lately()["greedy"], "connections to allowed hosts");
         drop(held);
         assert!(slots.0.lock().unwrap().is_empty());
     }

@@ -181,6 +181,7 @@ impl Sockets {
         let of_fleet =
             open.iter().filter_map(Weak::upgrade).filter(|it| it.1.fleet == pair.1.fleet);
         if !share::has_room(SOCKETS_MAX, open.len() + 1, of_fleet.count() + 1) {
+            fleet_runtime::held_back::note(&pair.1.fleet, "public WebSockets");
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
         let counted: Arc<Pair> = Arc::new(pair);

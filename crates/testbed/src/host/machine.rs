@@ -30,6 +30,8 @@ pub struct Sickness {
     pub is_outdated: bool,
     /// The host registers as one of the oldest peer's release.
     pub has_older_rules: bool,
+    /// A fleet that the host reports as held back.
+    pub holds_back: Option<&'static str>,
     /// Reported duration of a sync, in milliseconds.
     pub sync_ms: u64,
 }
@@ -130,11 +132,12 @@ impl MachineService for ScriptedHost {
 
     async fn read_load(&self, _: Request<host::ReadLoadRequest>) -> Answer<host::ReadLoadResponse> {
         self.connected().await;
-        let Sickness { is_disk_full, sync_ms, .. } = self.sickness();
+        let Sickness { is_disk_full, sync_ms, holds_back, .. } = self.sickness();
         Ok(Response::new(host::ReadLoadResponse {
             full_disk: is_disk_full
                 .then(|| r#"/var/lib/fleets shares its disk with "/dump""#.into()),
             sync_ms: Some(sync_ms),
+            held_back: holds_back.map(|it| (it.into(), "turns".into())).into_iter().collect(),
             ..Default::default()
         }))
     }

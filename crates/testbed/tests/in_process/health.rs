@@ -11,7 +11,9 @@ use fleet_proto::{
         notifier_service_client::NotifierServiceClient,
     },
 };
-use fleet_testbed::{Testbed, agent_name, agent_request, http::Server, run, run_with, within};
+use fleet_testbed::{
+    Sickness, Testbed, agent_name, agent_request, http::Server, run, run_with, within,
+};
 use hyper::Response;
 use serde_json::Value;
 use tokio::time::sleep;
@@ -307,5 +309,21 @@ fn nobody_hears_that_agents_have_stopped_while_a_leader_answers() {
         let client = bed.node(1).client(&bed.grant("v", GrantRole::Viewer, &[]).await);
         let sentences = fleet_client::silence::KnownNodes::of_voters(&[]).explain(&client).await;
         assert!(sentences[0].starts_with("A leader works"), "{sentences:?}");
+    });
+}
+
+#[test]
+fn a_fleet_that_a_node_holds_back_is_named_while_that_lasts() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.node(1).set_sickness(Sickness { holds_back: Some("f"), ..Sickness::default() });
+        pass(6).await;
+        let problem = bed.problem("FLEET_HELD_BACK").await.unwrap();
+        assert_eq!(problem.subject, "fleets/f");
+        assert!(problem.message.contains("its share: turns on node "), "{problem:?}");
+        bed.node(1).set_sickness(Sickness::default());
+        pass(6).await;
+        assert_eq!(bed.problem("FLEET_HELD_BACK").await, None);
     });
 }

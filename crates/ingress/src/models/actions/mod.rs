@@ -4,6 +4,7 @@
 //! - No agent can change an entry, because the files lie in the node's private data directory.
 //! - No call waits for the disk. Entries wait in a queue, which a task and each reader write out.
 //! - A fleet that fills the queue costs a quiet fleet no entry.
+//! - A line in the log marks each gap that a full queue or a failed write leaves.
 //! - The log has no argument and no result.
 //!
 //! `finder.rs` finds the calls in an answer, and `store.rs` has the files.
@@ -12,7 +13,7 @@ mod finder;
 mod store;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
     sync::{Arc, Mutex},
@@ -21,7 +22,7 @@ use std::{
 use fleet_proto::host::{
     ReadActionsRequest, ReadActionsResponse, action_log_service_server::ActionLogService,
 };
-use fleet_runtime::clock;
+use fleet_runtime::{clock, held_back};
 use fleet_types::{AgentId, FleetName, share};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -50,6 +51,8 @@ struct Queue {
     waiting: Vec<(AgentId, Lines)>,
     bytes: usize,
     fleet_bytes: BTreeMap<FleetName, usize>,
+    /// The agents for which `waiting` has the mark of a gap.
+    marked: BTreeSet<AgentId>,
 }
 
 impl Queue {
@@ -64,6 +67,16 @@ impl Queue {
             self.waiting.push((agent.clone(), lines));
         }
         has_room
+    }
+
+    /// Notes that an agent's entries are missing from the time `ms` on. Returns false if the queue
+    /// has such a mark already. Marks need no room, because each agent has at most one.
+    fn mark_gap(&mut self, agent: &AgentId, uid: u32, ms: u64) -> bool {
+        let is_new: bool = self.marked.insert(agent.clone());
+        if is_new {
+            self.waiting.push((agent.clone(), Box::new(move || vec![Line::gap(uid, ms)])));
+        }
+        is_new
     }
 }
 
@@ -89,7 +102,13 @@ impl ActionLog {
         let queue: Queue = std::mem::take(&mut *self.queue.lock().expect("no holder panics"));
         let mut errors: Vec<io::Error> = Vec::new();
         for (agent, lines) in queue.waiting {
-            errors.extend(lines().into_iter().filter_map(|line| store.append(&agent, line).err()));
+            for line in lines() {
+                let (uid, ms, is_gap) = (line.uid, line.ms, line.is_gap());
+                let Err(error) = store.append(&agent, line) else { continue };
+                // The mark waits for the next entry or reader, which may find room on the disk.
+                self.queue.lock().expect("no holder panics").mark_gap(&agent, uid, ms);
+                errors.extend((!is_gap).then_some(error));
+            }
         }
         if let Some(error) = errors.first() {
             tracing::warn!(%error, count = errors.len(), "actions were not logged");
@@ -148,7 +167,8 @@ impl Recorder {
         let mut queue = self.log.queue.lock().expect("no holder panics");
         if queue.push(&self.agent, WAITING_BYTES + bytes, lines) {
             self.log.queued.notify_one();
-        } else {
+        } else if queue.mark_gap(&self.agent, self.uid, clock::now().0) {
+            held_back::note(&self.agent.fleet, "room in the log of actions");
             tracing::warn!(agent = %self.agent, "actions were not logged, because the disk is slow");
         }
     }
@@ -195,6 +215,8 @@ impl ActionLogService for Entry {
 
 #[cfg(test)]
 mod tests {
+    use fleet_proto::v1::action::Kind;
+
     use super::*;
 
     #[test]
@@ -205,5 +227,41 @@ mod tests {
             (0..1_000).take_while(|_| queue.push(&agent, 256 << 10, Box::new(Vec::new))).count()
         };
         assert_eq!([fill("f/a"), fill("f/b"), fill("g/a"), fill("h/a")], [257, 0, 5, 5]);
+    }
+
+    fn recorder(directory: PathBuf) -> Recorder {
+        let agent: AgentId = "gaps/a".parse().unwrap();
+        Recorder { log: ActionLog::new(directory), agent, uid: 7, key: String::new() }
+    }
+
+    fn kinds(recorder: &Recorder) -> Vec<Kind> {
+        let (fleet, uids) = ("gaps".into(), vec![7]);
+        let request = ReadActionsRequest { fleet, uids, limit: 9, ..Default::default() };
+        let answer = recorder.log.flush_and(|store| store.read(&request)).unwrap_or_default();
+        answer.actions.iter().map(|it| it.kind()).collect()
+    }
+
+    #[test]
+    fn one_line_marks_the_entries_that_a_full_queue_has_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let recorder: Recorder = recorder(folder.path().into());
+        recorder.note_call("book", &Value::Null, "ok");
+        recorder.queue(2 * QUEUE_BYTES_MAX, Box::new(Vec::new));
+        (0..3).for_each(|_| recorder.note_call("book", &Value::Null, "ok"));
+        assert_eq!(kinds(&recorder), [Kind::Called, Kind::Dropped]);
+        assert_eq!(held_back::lately()["gaps"], "room in the log of actions");
+    }
+
+    #[test]
+    fn a_line_marks_the_entries_that_the_disk_has_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let recorder: Recorder = recorder(folder.path().into());
+        let obstacle: PathBuf = folder.path().join("gaps");
+        std::fs::write(&obstacle, "").unwrap();
+        recorder.note_call("book", &Value::Null, "ok");
+        assert!(kinds(&recorder).is_empty() && kinds(&recorder).is_empty());
+        std::fs::remove_file(obstacle).unwrap();
+        recorder.note_call("book", &Value::Null, "ok");
+        assert_eq!(kinds(&recorder), [Kind::Dropped, Kind::Called]);
     }
 }

@@ -31,6 +31,9 @@ const BLOCK_BYTES: u64 = 8 << 10;
 /// The endings of an agent's files, the newer first.
 const ENDINGS: [&str; 2] = [".actions", ".actions.1"];
 
+/// The outcome of a line that marks a gap. Release 0.7.0 shows it as the outcome of a call.
+const DROPPED: &str = "dropped";
+
 /// One line of a file.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Line {
@@ -48,11 +51,25 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// Returns the line that stands for an agent's lost lines from the time `ms` on.
+    pub(super) fn gap(uid: u32, ms: u64) -> Self {
+        Self { ms, uid, tool: "...".into(), outcome: DROPPED.into(), ..Self::default() }
+    }
+
+    pub(super) fn is_gap(&self) -> bool {
+        self.outcome == DROPPED
+    }
+
     fn into_action(self, agent: &AgentId) -> Action {
+        let kind: Kind = match self.outcome.as_str() {
+            "" => Kind::Asked,
+            DROPPED => Kind::Dropped,
+            _ => Kind::Called,
+        };
         Action {
             agent: resource::agent(agent),
             time: Some(timestamp(Timestamp(self.ms))),
-            kind: if self.outcome.is_empty() { Kind::Asked } else { Kind::Called }.into(),
+            kind: kind.into(),
             tool: self.tool,
             arguments_digest: self.digest,
             outcome: self.outcome,
@@ -228,6 +245,13 @@ mod tests {
             assert_eq!(tools(&Store::open(folder.path().into()), &later), ["other", "next"]);
             assert_eq!(tools(&store, &request(&[7], 9)), ["book", "book", "next"]);
         }
+    }
+
+    #[test]
+    fn a_stored_gap_keeps_its_meaning() {
+        let stored = r#"{"number":5,"ms":5,"uid":7,"tool":"...","digest":"","outcome":"dropped"}"#;
+        let line: Line = serde_json::from_str(stored).unwrap();
+        assert_eq!(line.into_action(&"f/a".parse().unwrap()).kind(), Kind::Dropped);
     }
 
     #[test]

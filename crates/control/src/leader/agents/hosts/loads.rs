@@ -11,7 +11,7 @@ use fleet_proto::{
     host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
     v1::{AgentLoad, NodeFolder, NodeMemory},
 };
-use fleet_types::{AgentId, NodeId};
+use fleet_types::{AgentId, FleetName, NodeId};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -42,6 +42,7 @@ struct NodeLoad {
     full_disk: Option<String>,
     sync_ms: Option<u64>,
     are_homes_slowest: bool,
+    held_back: BTreeMap<String, String>,
 }
 
 /// The latest measurements of all hosts.
@@ -96,6 +97,7 @@ impl Loads {
                 full_disk: answer.full_disk,
                 sync_ms: answer.sync_ms,
                 are_homes_slowest: answer.are_homes_slowest,
+                held_back: answer.held_back,
             },
         );
     }
@@ -117,6 +119,18 @@ impl Loads {
     /// Returns the use of a node's memory and swap.
     pub fn memory(&self, node: NodeId) -> Option<NodeMemory> {
         self.all().get(&node)?.memory.clone()
+    }
+
+    /// Returns the fleets that nodes hold back, each with these nodes and their pools in words.
+    pub fn held_back(&self) -> BTreeMap<FleetName, Vec<(NodeId, String)>> {
+        let mut by_fleet: BTreeMap<FleetName, Vec<(NodeId, String)>> = BTreeMap::new();
+        for (node, load) in self.all().iter() {
+            for (fleet, pools) in &load.held_back {
+                let Ok(fleet) = fleet.parse() else { continue };
+                by_fleet.entry(fleet).or_default().push((*node, pools.clone()));
+            }
+        }
+        by_fleet
     }
 
     /// Returns the folders in which a node stores data.
