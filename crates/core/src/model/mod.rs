@@ -194,7 +194,7 @@ pub enum Record {
     /// The counts of an agent's webhooks.
     WebhookCounts(AgentId, Box<WebhookCounts>),
     /// The facts about the name of a fleet.
-    Tenancy(Tenancy),
+    Tenancy(Box<Tenancy>),
     /// A part of the domain's settings.
     Site(SiteValue),
 }

@@ -100,7 +100,7 @@ impl Tables {
                 Record::Home(it) => homes.push((it.agent.clone(), it)),
                 Record::Bundle(it) => bundles.push(((it.fleet.clone(), it.digest.clone()), it)),
                 Record::Secret(it) => secrets.push(((it.fleet.clone(), it.name.clone()), it)),
-                Record::Tenancy(it) => tenancies.push((it.fleet.clone(), it)),
+                Record::Tenancy(it) => tenancies.push((it.fleet.clone(), *it)),
                 Record::Purge(it) => purges.push((it.agent.clone(), it)),
                 Record::Grant(it) => grants.push((it.name.clone(), it)),
                 Record::Audit(it) => audit.push((it.serial, it)),
@@ -196,7 +196,7 @@ impl Tables {
             .chain(texts.values().cloned().map(Record::TaskText))
             .chain(schedules.values().cloned().map(Record::Schedule))
             .chain(webhooks.values().cloned().map(Record::Webhook))
-            .chain(tenancies.values().cloned().map(Record::Tenancy))
+            .chain(tenancies.values().cloned().map(Box::new).map(Record::Tenancy))
             .chain(
                 webhook_counts.iter().map(|(id, it)| Record::WebhookCounts(id.clone(), it.clone())),
             )
@@ -236,7 +236,9 @@ impl Tables {
             }
             Key::Event(serial) => self.events.get(serial).cloned().map(Record::Event),
             Key::Home(agent) => self.homes.get(agent).cloned().map(Record::Home),
-            Key::Tenancy(fleet) => self.tenancies.get(fleet).cloned().map(Record::Tenancy),
+            Key::Tenancy(fleet) => {
+                self.tenancies.get(fleet).cloned().map(Box::new).map(Record::Tenancy)
+            }
             Key::Purge(agent) => self.purges.get(agent).cloned().map(Record::Purge),
             Key::Bundle(fleet, digest) => {
                 self.bundles.get(&(fleet.clone(), digest.clone())).cloned().map(Record::Bundle)

@@ -8,7 +8,7 @@ use fleet_core::{
 use fleet_types::{Epoch, NodeId};
 
 pub fn record() -> Record {
-    Record::Tenancy(Tenancy {
+    Record::Tenancy(Box::new(Tenancy {
         claim: Default::default(),
         absent_nodes: Default::default(),
         erased: Vec::new(),
@@ -25,14 +25,14 @@ pub fn record() -> Record {
         left_by: None,
         is_prepared: false,
         endings: Vec::new(),
-    })
+    }))
 }
 
 /// Returns the record of a fleet with an erased guest, and the command behind it.
 pub fn erasing() -> (Record, Op) {
     let agent = super::agent();
     let erased = vec![ErasedGuest { bot: agent.agent.clone(), erasure: 7, guest: 8 }];
-    let record = Record::Tenancy(Tenancy { erased, ..Tenancy::new(agent.fleet.clone()) });
+    let record = Record::Tenancy(Box::new(Tenancy { erased, ..Tenancy::new(agent.fleet.clone()) }));
     (record, Op::RecordErasure(RecordErasure { agent, erasure: 7, guests: vec![8] }))
 }
 

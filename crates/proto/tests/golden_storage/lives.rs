@@ -85,10 +85,10 @@ pub fn records() -> Vec<Record> {
     [
         Record::Grant(Box::new(provisioner())),
         Record::Notifier(with_feed()),
-        Record::Tenancy(with_ending()),
+        Record::Tenancy(Box::new(with_ending())),
         super::records().into_iter().find_map(born).unwrap(),
         Record::Grant(Box::new(grant)),
-        Record::Tenancy(Tenancy { left_by, ..Tenancy::new("f".parse().unwrap()) }),
+        Record::Tenancy(Box::new(Tenancy { left_by, ..Tenancy::new("f".parse().unwrap()) })),
     ]
     .into_iter()
     .chain(with_new_texts())

@@ -57,7 +57,7 @@ pub fn changed_records() -> impl Iterator<Item = Record> {
         Some(record)
     });
     changed
-        .chain([Record::Tenancy(tenancy), Record::Tenancy(with_parts)])
+        .chain([Record::Tenancy(Box::new(tenancy)), Record::Tenancy(Box::new(with_parts))])
         .chain(records_with_lists(StateNumber::default()))
         .chain(records_with_lists(NUMBER).filter(|it| matches!(it, Record::Agent(_))))
         .chain(records_with_troubles())

@@ -14,7 +14,7 @@ pub fn records() -> [Record; 2] {
     let kinds = [ProtectionKind::Block, ProtectionKind::OptOut, ProtectionKind::Unlink];
     let protections = kinds.map(protection).into();
     [
-        Record::Tenancy(Tenancy { protections, ..Tenancy::new(super::agent().fleet) }),
+        Record::Tenancy(Box::new(Tenancy { protections, ..Tenancy::new(super::agent().fleet) })),
         Record::Grant(Box::new(Grant { is_unconfirmed: true, ..super::team::grant() })),
     ]
 }

@@ -766,7 +766,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<core::Record> {
         Kind::TaskText(it) => core::Record::TaskText(super::tasks::get_text(it)?),
         Kind::Schedule(it) => core::Record::Schedule(super::tasks::get_schedule(it)?.into()),
         Kind::Webhook(it) => core::Record::Webhook(super::webhooks::get_webhook(it)?),
-        Kind::Tenancy(it) => core::Record::Tenancy(bounds::get_tenancy(it)?),
+        Kind::Tenancy(it) => core::Record::Tenancy(Box::new(bounds::get_tenancy(it)?)),
         Kind::WebhookCounts(it) => super::webhooks::get_counts(it)?,
         Kind::Site(it) => core::Record::Site(site::get_value(it)?),
         Kind::Notifier(it) => core::Record::Notifier(notifiers::get_notifier(it)?),
