@@ -57,7 +57,7 @@ pub fn check_a_small_file(cafe: &Cafe, phone: &mut Browser) {
     }
 }
 
-/// Without Poppler, which must start in the confinement, a PDF has no columns and gets a warning.
+/// Poppler must start in the confinement.
 pub fn read_a_pdf(cafe: &Cafe) {
     let sample = checkout("crates/knowledge/tests/samples/prices.pdf");
     let added = cafe.world.cluster.json(&["knowledge", "add", BOT, sample.to_str().unwrap()]);

@@ -41,7 +41,8 @@ const READING_VERSION: u32 = 2;
 pub(crate) const OUTDATED: &str = "
     SELECT id FROM files LEFT JOIN readings USING (id) WHERE version IS NULL OR version = 1 AND (
         warning LIKE '%white texts%' OR warning LIKE '%hidden rows and columns are read%'
-        OR warning LIKE '%side by side%' OR warning LIKE '%headings go on%')";
+        OR warning LIKE '%side by side%' OR warning LIKE '%headings go on%'
+        OR warning LIKE '%Poppler has not read it%')";
 const FILES_MAX: u32 = 500;
 const STORE_BYTES_MAX: u64 = 500 << 20;
 

@@ -247,6 +247,7 @@ fn a_file_leaves_the_search_if_the_last_release_has_doubted_it() {
         ("numbers lack their formats, and hidden rows and columns are read", false),
         ("a heading repeats: if tables stand side by side, stack them", false),
         ("headings go on below an empty row: give a second table its own", false),
+        ("words and columns may be wrong, because Poppler has not read it: save it again", false),
     ] {
         let home = Home::with_index("vectors");
         let database = rusqlite::Connection::open(home.index()).unwrap();

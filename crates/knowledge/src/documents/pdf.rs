@@ -8,14 +8,13 @@ mod ligatures;
 mod words;
 
 use std::{
-    io::{ErrorKind, Write},
+    io::Write,
     panic::{AssertUnwindSafe, catch_unwind},
     process::{Child, Command, Stdio},
     thread,
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use pdf_extract::{PlainTextOutput, output_doc_page};
+use anyhow::{Context, Result, ensure};
 
 use self::{
     layout::Line,
@@ -58,23 +57,18 @@ impl Faults {
 }
 
 /// Starts Poppler as a child, which shares the user and the limits of this program.
-fn start_poppler() -> Result<Option<Child>> {
-    let started = Command::new("pdftotext")
+fn start_poppler() -> Result<Child> {
+    Command::new("pdftotext")
         .args(["-bbox", "-cropbox", "-enc", "UTF-8", "-", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
-        .spawn();
-    match started {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        started => started.map(Some).context(
-            "needs pdftotext, which does not start: install poppler-utils on the node again",
-        ),
-    }
+        .spawn()
+        .context("needs pdftotext, which does not start: install poppler-utils on the node")
 }
 
-/// Returns the lines of all pages, or none if Poppler cannot open the file.
-fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<Option<Vec<Line>>> {
+/// Returns the lines of all pages.
+fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<Vec<Line>> {
     let (mut input, output) = poppler.stdin.take().zip(poppler.stdout.take()).context(NO_PDF)?;
     let pdf = catch_unwind(|| pdf_extract::Document::load_mem(bytes).ok()).ok().flatten();
     let pages = pdf.as_ref().map(|it| it.get_pages()).unwrap_or_default();
@@ -117,53 +111,19 @@ fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<O
         status.code().is_some(),
         "is too much for the reader of PDFs: save it again, or in parts"
     );
-    Ok(status.success().then_some(lines))
-}
-
-fn add_without_poppler(document: &mut Document, bytes: &[u8], faults: &mut Faults) -> Result<()> {
-    let pdf = pdf_extract::Document::load_mem(bytes).context(NO_PDF)?;
-    for page in pdf.get_pages().into_keys() {
-        let mut text = String::new();
-        // The library panics at fonts that it does not know.
-        let read =
-            AssertUnwindSafe(|| output_doc_page(&pdf, &mut PlainTextOutput::new(&mut text), page));
-        if !matches!(catch_unwind(read), Ok(Ok(()))) {
-            text.clear();
-        }
-        if faults.check(page, text.split_whitespace()) {
-            let place = format!("page {page}");
-            text.lines().try_for_each(|line| document.add_line(&place, line))?;
-        }
-    }
-    Ok(())
+    ensure!(status.success(), NO_PDF);
+    Ok(lines)
 }
 
 pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
     let cleaned = invisible::remove(bytes)?;
     let (bytes, hidden) = cleaned.as_ref().map_or((bytes, &[][..]), |it| (&it.0[..], &it.1[..]));
     let mut faults = Faults::default();
-    let lines = start_poppler()?.map(|it| read_lines(it, bytes, &mut faults)).transpose()?;
-    let remedy = match lines {
-        Some(Some(lines)) => layout::add(document, lines).map(|()| None)?,
-        Some(None) => Some("save it again"),
-        None => Some("install poppler-utils on the node, and add the file again"),
-    };
-    if let Some(remedy) = remedy {
-        ensure!(hidden.is_empty(), "has invisible text, which only Poppler leaves out: {remedy}");
-        faults = Faults::default();
-        add_without_poppler(document, bytes, &mut faults)?;
-        ensure!(
-            !document.passages.is_empty(),
-            "is a scan, or has fonts that only Poppler reads: {remedy}"
-        );
-        document.warn(&format!(
-            "words and columns may be wrong, because Poppler has not read it: {remedy}"
-        ));
-    } else if document.passages.is_empty() {
-        bail!(
-            "has no text, as in a scan or a photo: run text recognition (OCR), or add the original"
-        );
-    }
+    layout::add(document, read_lines(start_poppler()?, bytes, &mut faults)?)?;
+    ensure!(
+        !document.passages.is_empty(),
+        "has no text, as in a scan or a photo: run text recognition (OCR), or add the original"
+    );
     for (fault, pages) in [
         ("pages without readable text", &faults.unread[..]),
         ("pages whose text is mostly fragments", &faults.fragmented),

@@ -161,8 +161,6 @@ fn invisible_text_is_left_out() {
     let reading = read("a.pdf", &bytes);
     assert!(reading.has("4") && !reading.with("4").contains("14"), "{reading:#?}");
     assert!(reading.warning.contains("invisible text"), "{reading:#?}");
-    let refusal: String = try_read("export PATH=/nowhere", "a.pdf", &bytes).unwrap_err();
-    assert!(refusal.contains("has invisible text"), "{refusal}");
 }
 
 #[test]
@@ -186,9 +184,8 @@ fn fragments_have_a_warning() {
 }
 
 #[test]
-fn a_node_without_poppler_reads_with_a_warning() {
+fn a_node_without_poppler_refuses_a_pdf() {
     let bytes = include_bytes!("../samples/prices.pdf");
-    let reading = try_read("export PATH=/nowhere", "a.pdf", bytes).unwrap();
-    assert!(reading.has("Café & cake 4.5"), "{reading:#?}");
-    assert!(reading.warning.contains("install poppler-utils"), "{reading:#?}");
+    let refusal = try_read("export PATH=/nowhere", "a.pdf", bytes).unwrap_err();
+    assert!(refusal.contains("install poppler-utils"), "{refusal}");
 }
