@@ -118,12 +118,14 @@ class Handler(BaseHTTPRequestHandler):
                 "owner": {"handle": "cafe"},
                 "moderation": {"isSuspicious": False, "isMalwareBlocked": False, **hub.moderation},
             })
+        elif url.path == "/api/v1/skills/menu/versions/1.0.0":
+            self.send({"version": {**version, "version": "1.0.0", "security": hub.older_scan}})
         elif url.path == "/api/v1/skills/menu/install":
             github["sourceUrl"] = hub.archive_url
             self.send({"ok": True, "slug": "menu", "installKind": "github", "github": github})
         elif url.path == "/api/v1/download" and hub.archive_url:
             self.send({"sourceRef": "public-github", **github, "archiveUrl": hub.archive_url})
-        elif url.path == "/api/v1/download" and query.get("version") == "1.2.0":
+        elif url.path == "/api/v1/download" and query.get("version") in ("1.0.0", "1.2.0"):
             self.send(hub.archive)
         else:
             self.send(b"Version not found", 404)
@@ -243,6 +245,19 @@ class Skills(unittest.TestCase):
         self.assertIn("warning", self.call(PROGRAM, "skill", "pin", "cafe/menu").stderr)
         self.hub.moderation = {"isMalwareBlocked": True}
         self.assert_refused("blocked cafe/menu", "cafe/menu")
+
+    def test_an_older_version_has_its_own_verdict(self) -> None:
+        for scan, verdict in [({"status": "suspicious"}, "suspicious"), (None, "none")]:
+            self.hub.older_scan = scan
+            done = self.call(PROGRAM, "skill", "pin", "cafe/menu", "--at", "1.0.0")
+            self.assertIn(f"verdict: {verdict}", done.stderr)
+        self.hub.older_scan = {"status": "malicious"}
+        self.assert_refused("blocked cafe/menu", "cafe/menu", "--at", "1.0.0")
+
+    def test_the_files_that_clawhub_adds_change_no_digest(self) -> None:
+        added: dict[str, bytes] = {"skill-card.md": b"Scanned", "_meta.json": b"{}"}
+        self.hub.archive = zipped(list({**SKILL, **added}.items()))
+        self.assertIn(digest(SKILL), self.pin("cafe/menu"))
 
     def test_an_archive_that_lies_is_refused(self) -> None:
         main: tuple[str, bytes] = ("SKILL.md", b"Tea")

@@ -60,17 +60,21 @@ pub(super) async fn search(words: &str) -> Result<Vec<Value>> {
     Ok(own.filter(|it| it["source"] != "skills-sh").filter_map(skill).collect())
 }
 
-/// Returns ClawHub's verdict on a skill, unless ClawHub has blocked the skill.
-fn verdict(name: &str, moderation: &Value) -> Result<String> {
+/// Returns ClawHub's verdict, unless ClawHub has blocked the skill or the scanned version.
+///
+/// `moderation` is about the latest version, so only `scan` tells of an older one.
+fn verdict(name: &str, moderation: &Value, scan: Option<&Value>) -> Result<String> {
+    let own: &Value = scan.map_or(&moderation["verdict"], |it| &it["status"]);
+    let is_judged = |word: &str| moderation["verdict"] == word || own == word;
     ensure!(
-        moderation["isMalwareBlocked"] != true && moderation["verdict"] != "malicious",
+        moderation["isMalwareBlocked"] != true && !is_judged("malicious"),
         "ClawHub has blocked {name} as malware: choose another skill"
     );
-    if moderation["isSuspicious"] == true || moderation["verdict"] == "suspicious" {
+    if moderation["isSuspicious"] == true || is_judged("suspicious") {
         eprintln!("warning: ClawHub finds {name} suspicious: read its files before you use it");
         return Ok("suspicious".into());
     }
-    Ok(format!("{:.40}", moderation["verdict"].as_str().unwrap_or("none")))
+    Ok(format!("{:.40}", own.as_str().unwrap_or("none")))
 }
 
 /// Fetches a skill at a revision, or else at its latest.
@@ -80,12 +84,20 @@ pub(super) async fn fetch(owner: &str, slug: &str, wanted: Option<&Revision>) ->
     let mut query: Vec<(&str, &str)> = vec![("ownerHandle", owner)];
     let about = download::get(address(&format!("skills/{slug}"), &query)?, JSON_BYTES_MAX).await;
     let about: Value = parse(&about.with_context(asking)?, "skill")?;
-    let verdict = Some(verdict(&name, &about["moderation"])?);
     let version: Option<&str> = match wanted {
         Some(Revision::Version(version)) => Some(version),
         Some(Revision::Commit(_)) => None,
         None => about["latestVersion"]["version"].as_str(),
     };
+    let mut scan: Option<Value> = None;
+    if let Some(older) = version.filter(|it| about["latestVersion"]["version"] != *it)
+        && !about["latestVersion"].is_null()
+    {
+        let path: String = format!("skills/{slug}/versions/{}", utf8_percent_encode(older, ESCAPED));
+        let answer = download::get(address(&path, &query)?, JSON_BYTES_MAX).await;
+        scan = Some(parse(&answer.with_context(asking)?, "version")?["version"]["security"].take());
+    }
+    let verdict = Some(verdict(&name, &about["moderation"], scan.as_ref())?);
     query.push(("slug", slug));
     query.extend(version.map(|it| ("version", it)));
     let uri: Uri = address("download", &query)?;

@@ -63,6 +63,12 @@ impl Folder {
         const_hex::encode(hash.finalize())
     }
 
+    /// Leaves out the files that ClawHub adds to a version, and changes after a scan or a transfer.
+    pub(super) fn without_clawhubs_files(mut self) -> Self {
+        self.0.retain(|file| !matches!(file.path.as_str(), "skill-card.md" | "_meta.json"));
+        self
+    }
+
     pub(super) fn files(&self) -> &[File] {
         &self.0
     }

@@ -82,12 +82,16 @@ pub async fn files_of(pin: &Pin) -> Result<Vec<File>> {
     if let Some(folder) = cache::read(pin) {
         return Ok(folder.into_files());
     }
-    let Fetched { folder, .. } = match &pin.source {
+    let Fetched { mut folder, .. } = match &pin.source {
         Source::Git { url, path } => fetch_git(url, path, Some(pin.revision.as_str())).await?,
         Source::ClawHub { owner, slug } => {
             in_time(clawhub::fetch(owner, slug, Some(&pin.revision))).await?
         }
     };
+    // A digest that release 0.7.0 has written into a manifest covers ClawHub's own files, too.
+    if matches!(pin.revision, Revision::Version(_)) && folder.sha256() != pin.sha256 {
+        folder = folder.without_clawhubs_files();
+    }
     let sha256: String = folder.sha256();
     ensure!(
         sha256 == pin.sha256,
@@ -117,7 +121,10 @@ async fn pin(global: &Global, source: &str, path: Option<&str>, at: Option<&str>
             (in_time(clawhub::fetch(owner, slug, version.as_ref())).await?, slug.as_str())
         }
     };
-    let Fetched { revision, folder, verdict } = fetched;
+    let Fetched { revision, mut folder, verdict } = fetched;
+    if matches!(revision, Revision::Version(_)) {
+        folder = folder.without_clawhubs_files();
+    }
     let pin = Pin { source: source.clone(), revision, sha256: folder.sha256() };
     cache::write(&pin, &folder)?;
     let files: Vec<File> = folder.into_files();
