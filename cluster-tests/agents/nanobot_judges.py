@@ -110,6 +110,8 @@ async def sms() -> None:
     theirs.api.base_url = server
     await asyncio.to_thread(theirs.incoming_phone_numbers.list, phone_number="+15550099")
     fields = {"from_": "+15550099", "body": "Zoë & 1+1", "status_callback": callback}
+    fields["smart_encoded"] = True
+    assert callback.endswith("#ct=1000&rt=4000&rc=5&rp=all"), callback
     await asyncio.to_thread(theirs.messages.create, "+15550100", **fields)
     assert calls[:2] == calls[2:], calls
     await runner.cleanup()

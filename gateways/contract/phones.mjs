@@ -112,7 +112,8 @@ export class Twilio extends Caller {
     if (!code) this.emit("text", Number(To), Body);
     const sid = newSid();
     const outcome = code ? { MessageStatus: "undelivered", ErrorCode: String(code) } : { MessageStatus: "delivered" };
-    void this.#notify(StatusCallback, { AccountSid: this.keys.account, MessageSid: sid, From, To, ...outcome });
+    // The fragment has options for Twilio, which neither sends nor signs it.
+    void this.#notify(StatusCallback.split("#")[0], { AccountSid: this.keys.account, MessageSid: sid, From, To, ...outcome });
     return [201, { sid, status: "queued" }];
   }
 }

@@ -38,6 +38,8 @@ from fleet_store import fingerprint, warn
 
 ROOT: str = "https://api.twilio.com"
 TIMEOUT_S: float = 20
+# All attempts of a webhook share 15 s, so a silent voter must not use them up.
+REPEATS: str = "#ct=1000&rt=4000&rc=5&rp=all"
 TEXT_CHARACTERS_MAX: int = 1600
 CHECK_PAUSE_S: float = 60
 FAILED_CHECK_PAUSE_S: float = 10
@@ -232,8 +234,10 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         at = int(name) / 1e9 if name.isdecimal() else time.time()
         mark = Mark.of(answer.chat_id, answer.content, at)
         about = mark._asdict() | {"key": answer.metadata.get(BY_OWNER, "")}
-        callback = f"{self.config.webhook_url}?{urlencode(about)}"
+        callback = f"{self.config.webhook_url}?{urlencode(about)}{REPEATS}"
         form = {"To": answer.chat_id, "From": self.config.number, "StatusCallback": callback}
+        # One curly apostrophe would otherwise more than double the number of paid segments.
+        form["SmartEncoded"] = "true"
         self.sending_to.add(answer.chat_id)
         try:
             for number in range(self.progress.get(name, 0) if name else 0, len(parts)):
