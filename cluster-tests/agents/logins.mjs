@@ -14,7 +14,7 @@ import { createServer as createTlsServer } from "node:https";
 
 const [port, identityFile] = process.argv.slice(2);
 const SLACK_SCOPES = new Map([
-  ["Bearer xoxb-ofthetest", "chat:write,im:history,files:read"],
+  ["Bearer xoxb-ofthetest", "chat:write,im:history,im:read,im:write,users:read"],
   ["Bearer xoxb-mute-ofthetest", "im:history"],
   ["Bearer xapp-ofthetest", "connections:write"],
   ["Bearer xapp-mute-ofthetest", "authorizations:read"],

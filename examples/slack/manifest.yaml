@@ -13,6 +13,9 @@ oauth_config:
     bot:
       - chat:write          # answers
       - im:history          # direct messages
+      - im:read             # OpenClaw finds a guest's direct chat
+      - im:write            # OpenClaw opens that chat for files and reminders
+      - users:read          # the names of guests in OpenClaw
       - app_mentions:read   # mentions in channels
       - channels:history    # the thread around a mention
       - files:read          # the files of guests

@@ -200,6 +200,7 @@ impl Way {
     pub async fn log_in(
         self,
         args: &Setup,
+        runtime: &str,
         server: Option<&str>,
         account: Option<&str>,
     ) -> Result<(Chat, Option<String>)> {
@@ -214,7 +215,7 @@ impl Way {
                 owner = found;
             }
             Self::SlackSocket | Self::SlackWebhooks => {
-                let check = async |token: &str| services::slack_bot(server, token).await;
+                let check = async |token: &str| services::slack_bot(server, token, runtime).await;
                 let (token, ()) = ask_secret(&BOT_TOKEN, token_file, check).await?;
                 chat.add_secret("token", "slack-token", token);
                 if self == Self::SlackSocket {

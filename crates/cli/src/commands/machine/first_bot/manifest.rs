@@ -214,6 +214,10 @@ impl Written {
         Provider { api: text("api"), url: text("url"), name: text("provider"), workspace }
     }
 
+    pub fn runtime(&self) -> &str {
+        self.agent["runtime"].as_str().unwrap_or("openclaw")
+    }
+
     pub fn key_secret(&self) -> Option<String> {
         self.route["secret"].as_str().map(Into::into)
     }

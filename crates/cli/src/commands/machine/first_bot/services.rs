@@ -11,6 +11,8 @@ use super::http::{Answer, send};
 const SLACK: &str = "https://slack.com";
 /// The scopes without which a bot cannot read or answer a direct message.
 const SLACK_SCOPES: [&str; 2] = ["chat:write", "im:history"];
+/// The further scopes without which OpenClaw sends no file or reminder, and knows no names.
+const OPENCLAW_SLACK_SCOPES: [&str; 3] = ["im:read", "im:write", "users:read"];
 const DISCORD_APPLICATION: &str = "https://discord.com/api/v10/oauth2/applications/@me";
 /// The flags of the intent for message content, for verified and for other applications.
 const DISCORD_CONTENT_FLAGS: u64 = (1 << 18) | (1 << 19);
@@ -47,8 +49,21 @@ async fn call_slack(server: Option<&str>, method: &str, token: &str) -> Result<A
     available("Slack", send(Method::POST, &url, &headers).await?)
 }
 
+fn check_scopes(granted: &str, runtime: &str) -> Result<()> {
+    let further = OPENCLAW_SLACK_SCOPES.into_iter().filter(|_| runtime == "openclaw");
+    let mut lacking: Vec<&str> = SLACK_SCOPES.into_iter().chain(further).collect();
+    lacking.retain(|scope| granted.split(',').all(|it| it.trim() != *scope));
+    ensure!(
+        lacking.is_empty(),
+        "the bot token lacks the scope {}: add it under OAuth & Permissions, and install the app \
+         again",
+        lacking.join(" and ")
+    );
+    Ok(())
+}
+
 /// Tries a bot token, and checks its scopes.
-pub async fn slack_bot(server: Option<&str>, token: &str) -> Result<()> {
+pub async fn slack_bot(server: Option<&str>, token: &str, runtime: &str) -> Result<()> {
     let way_out = "copy the Bot User OAuth Token under OAuth & Permissions";
     // Slack accepts a user's token, too, with which the bot would write as that user.
     ensure!(token.starts_with("xoxb-"), "a bot token begins with xoxb-: {way_out}");
@@ -59,13 +74,7 @@ pub async fn slack_bot(server: Option<&str>, token: &str) -> Result<()> {
         answer.explanation(token)
     );
     if let Some(granted) = answer.headers.get("x-oauth-scopes").and_then(|it| it.to_str().ok()) {
-        for scope in SLACK_SCOPES {
-            ensure!(
-                granted.split(',').any(|it| it.trim() == scope),
-                "the bot token lacks the scope {scope}: add it under OAuth & Permissions, and \
-                 install the app again"
-            );
-        }
+        check_scopes(granted, runtime)?;
     }
     eprintln!("  the bot is {} in {}", shown(&answer.json["user"]), shown(&answer.json["team"]));
     Ok(())
@@ -174,4 +183,17 @@ pub async fn meta_number(
     );
     eprintln!("  the bot's number is {}", shown(&answer.json["display_phone_number"]));
     Ok(id.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_openclaw_needs_the_scopes_for_direct_chats_and_names() {
+        let granted = "chat:write, im:history, im:read";
+        assert!(check_scopes(granted, "nanobot").is_ok());
+        let refusal = check_scopes(granted, "openclaw").unwrap_err().to_string();
+        assert!(refusal.contains("scope im:write and users:read:"), "{refusal}");
+    }
 }
