@@ -84,7 +84,7 @@ pub(super) trait Visitor {
     }
     /// Receives a wanted object, which is cut off if it is too large.
     fn object(&mut self, _path: &Path, _json: &[u8]) {}
-    /// Returns whether [`Self::value`] must get the object or the string that begins here.
+    /// Returns whether [`Self::value`] must get the object, array or string that begins here.
     fn wants_value(&self, _path: &Path) -> bool {
         false
     }
@@ -170,6 +170,8 @@ pub(super) struct Scanner {
     object: Option<(Vec<u8>, usize)>,
     /// The wanted value that is being read, and the depth outside of the value.
     value: Option<(Vec<u8>, usize)>,
+    /// Number of open arrays, if the wanted value is an array.
+    value_arrays: usize,
 }
 
 impl Scanner {
@@ -237,7 +239,7 @@ impl Scanner {
             (State::AfterText, ..=b' ') => State::AfterText,
             (State::AfterText, b':') => {
                 // A key looks like a value until its colon.
-                self.value.take_if(|it| it.1 == self.path.depth);
+                self.end_value();
                 let key: &mut String = &mut self.path.keys[self.path.depth.min(LEVELS_MAX) - 1];
                 key.clear();
                 key.push_str(str::from_utf8(&self.text.head).unwrap_or_default());
@@ -246,7 +248,7 @@ impl Scanner {
             }
             (State::AfterText, _) => {
                 visitor.text(&self.path, &self.text);
-                if let Some((json, _)) = self.value.take_if(|it| it.1 == self.path.depth) {
+                if let Some(json) = self.end_value() {
                     visitor.value(&self.path, &json[..json.len().min(self.text.span.len())]);
                 }
                 self.structure(byte, visitor)
@@ -254,11 +256,25 @@ impl Scanner {
         }
     }
 
+    /// Returns the wanted value, unless one of its objects or arrays is still open.
+    fn end_value(&mut self) -> Option<Vec<u8>> {
+        self.value.take_if(|it| it.1 == self.path.depth && self.value_arrays == 0).map(|it| it.0)
+    }
+
     fn structure(&mut self, byte: u8, visitor: &mut impl Visitor) -> State {
-        if matches!(byte, b'{' | b'"') && self.value.is_none() && visitor.wants_value(&self.path) {
+        let begins_value: bool = matches!(byte, b'{' | b'[' | b'"') && self.value.is_none();
+        if begins_value && visitor.wants_value(&self.path) {
             self.value = Some((vec![byte], self.path.depth));
         }
+        let is_at_value: bool = self.value.as_ref().is_some_and(|it| it.1 == self.path.depth);
         match byte {
+            b'[' if is_at_value => self.value_arrays += 1,
+            b']' if is_at_value && self.value_arrays > 0 => {
+                self.value_arrays -= 1;
+                if let Some(json) = self.end_value() {
+                    visitor.value(&self.path, &json);
+                }
+            }
             b'{' => {
                 if self.object.is_none() && visitor.wants_object(&self.path) {
                     self.object = Some((vec![byte], self.path.depth));
@@ -270,7 +286,7 @@ impl Scanner {
                 if let Some((json, _)) = self.object.take_if(|it| it.1 == self.path.depth) {
                     visitor.object(&self.path, &json);
                 }
-                if let Some((json, _)) = self.value.take_if(|it| it.1 == self.path.depth) {
+                if let Some(json) = self.end_value() {
                     visitor.value(&self.path, &json);
                 }
                 visitor.close(&self.path);

@@ -93,7 +93,8 @@ pub(super) async fn fetch(owner: &str, slug: &str, wanted: Option<&Revision>) ->
     if let Some(older) = version.filter(|it| about["latestVersion"]["version"] != *it)
         && !about["latestVersion"].is_null()
     {
-        let path: String = format!("skills/{slug}/versions/{}", utf8_percent_encode(older, ESCAPED));
+        let path: String =
+            format!("skills/{slug}/versions/{}", utf8_percent_encode(older, ESCAPED));
         let answer = download::get(address(&path, &query)?, JSON_BYTES_MAX).await;
         scan = Some(parse(&answer.with_context(asking)?, "version")?["version"]["security"].take());
     }

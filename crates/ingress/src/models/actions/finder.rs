@@ -71,7 +71,7 @@ struct Call {
     name: String,
     /// The index of the choice or of the part, and the index of the call within a choice.
     slot: (u64, u64),
-    /// An object, or the content of a string with its escapes, which pieces may split.
+    /// An object or an array, or the content of a string with its escapes, which pieces may split.
     arguments: Vec<u8>,
     is_object: bool,
     is_too_large: bool,
@@ -168,9 +168,9 @@ impl Finder {
     fn add(&mut self, new: Call) {
         let mut earlier = self.calls.iter_mut().rev();
         let known: Option<&mut Call> = match new.form {
-            Form::Piece => {
-                earlier.find(|it| it.slot == new.slot).filter(|it| !it.is_followed_by(&new))
-            }
+            Form::Piece => earlier
+                .find(|it| it.slot == new.slot && it.form != Form::Whole)
+                .filter(|it| !it.is_followed_by(&new)),
             Form::RepeatedPart => earlier.find(|it| it.id == new.id && it.name == new.name),
             Form::Whole | Form::Part | Form::Beginning => None,
         };
@@ -207,7 +207,13 @@ impl Finder {
 
     /// Returns the tool and the arguments of each call.
     pub(super) fn into_calls(self, has_finished: bool) -> Vec<(String, Option<Value>)> {
-        let named = self.calls.iter().map(|it| (it.tool(), it.decode(has_finished)));
+        // A chunk of a stream may have one call both in `delta` and in `message`.
+        let is_repeated = |call: &Call| {
+            let is_same = |it: &Call| it.form == Form::Piece && it.id == call.id;
+            call.form == Form::Whole && !call.id.is_empty() && self.calls.iter().any(is_same)
+        };
+        let calls = self.calls.iter().filter(|it| !is_repeated(it));
+        let named = calls.map(|it| (it.tool(), it.decode(has_finished)));
         let others = (self.surplus > 0).then(|| ("...".to_owned(), None));
         named.filter(|(tool, _)| !tool.is_empty()).chain(others).collect()
     }
@@ -251,15 +257,19 @@ impl Visitor for Finder {
     fn wants_value(&self, path: &Path) -> bool {
         const KEYS: [&str; 6] =
             ["arguments", "args", "input", "partial_json", "action", "operation"];
-        KEYS.contains(&path.key())
-            && with_keys(path, |keys| {
-                matches!(locate(keys), Some((_, [_] | ["function" | "custom", _])))
+        // OpenAI's tools for a computer, for code and for files have keys of their own.
+        let is_of_part: bool = matches!(path.key(), "actions" | "code" | "queries");
+        (is_of_part || KEYS.contains(&path.key()))
+            && with_keys(path, |keys| match locate(keys) {
+                Some((Form::Part | Form::RepeatedPart, [_])) => true,
+                Some((_, [_] | ["function" | "custom", _])) => !is_of_part,
+                _ => false,
             })
     }
 
     fn value(&mut self, path: &Path, json: &[u8]) {
         self.open.form = with_keys(path, |keys| locate(keys).map(|it| it.0)).unwrap_or_default();
-        self.open.is_object = json.starts_with(b"{");
+        self.open.is_object = !json.starts_with(b"\"");
         let content: &[u8] =
             if self.open.is_object { json } else { json.get(1..json.len() - 1).unwrap_or(&[]) };
         self.argument_bytes = self.argument_bytes.saturating_add(content.len());
@@ -372,6 +382,26 @@ data: {"delta":{"stop_reason":"tool_use"}}"#;
         let others = r#"{"output":[{"type":"web_search_call","action":{"type":"search"}},
             {"type":"custom_tool_call","namespace":"git","name":"patch","input":"+ a"}]}"#;
         assert_eq!(found(others, true), r#"web_search{"type":"search"} git/patch"+ a""#);
+    }
+
+    #[test]
+    fn the_tools_of_openai_keep_their_arguments() {
+        let answer = r#"{"output":[
+            {"actions":[{"path":[[1],[2]],"type":"drag"},{"type":"wait"}],"type":"computer_call"},
+            {"type":"code_interpreter_call","code":"print(1)"},
+            {"queries":["tea","]"],"type":"file_search_call"}]}"#;
+        let expected = r#"computer[{"path":[[1],[2]],"type":"drag"},{"type":"wait"}]"#.to_owned()
+            + r#" code_interpreter"print(1)" file_search["tea","]"]"#;
+        assert_eq!(found(answer, true), expected);
+    }
+
+    #[test]
+    fn a_call_in_both_delta_and_message_counts_once() {
+        let calls = r#"{"tool_calls":[{"id":"1","function":{"name":"a","arguments":"{}"}}]}"#;
+        for (first, second) in [("delta", "message"), ("message", "delta")] {
+            let chunk = format!(r#"{{"choices":[{{"{first}":{calls},"{second}":{calls}}}]}}"#);
+            assert_eq!(found(&chunk, true), "a{}");
+        }
     }
 
     #[test]

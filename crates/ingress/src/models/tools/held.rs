@@ -129,6 +129,10 @@ impl Entry {
             conversation: call.stamp.conversation.clone(),
             headers: texts.collect(),
         };
+        // Somebody may approve the task at once, and `sent` must not come before this record.
+        if let Some(log) = &call.log {
+            log.note_call(call.tool, &call.arguments, "held");
+        }
         let HoldCallResponse { task, outcome } =
             self.backend.hold_call(call.agent, stored).await.map_err(|error| {
                 tracing::warn!(agent = %call.agent, why = error.message(), "a call is not held");

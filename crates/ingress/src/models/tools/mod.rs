@@ -154,7 +154,7 @@ impl Call<'_> {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        if let Some(log) = &self.log {
+        if let Some(log) = self.log.as_ref().filter(|_| self.outcome != "held") {
             log.note_call(self.tool, &self.arguments, self.outcome);
         }
         let guest = Some(&self.stamp.guest).filter(|it| !it.is_empty());

@@ -295,7 +295,8 @@ pub async fn ask_all(
             eprintln!("{steps}");
         }
         let server = args.channel_server.as_deref();
-        let (opened, owner) = Box::pin(way.log_in(args, runtime, server, args.account.as_deref())).await?;
+        let (opened, owner) =
+            Box::pin(way.log_in(args, runtime, server, args.account.as_deref())).await?;
         chat = Some((opened, way.ask_audience(args, owner).await?));
     } else if matches!(args.channel, None | Some(Channel::Telegram))
         && let Some(account) = ask_token(args, server, args.channel.is_some()).await?
@@ -345,8 +346,13 @@ pub async fn missing_secrets(
         if !missing.is_empty() {
             // The cluster gives no secret back, and the trial of one may need the others.
             let account = written.setting("account");
-            let (chat, _) =
-                Box::pin(way.log_in(args, written.runtime(), server.as_deref(), account.as_deref())).await?;
+            let (chat, _) = Box::pin(way.log_in(
+                args,
+                written.runtime(),
+                server.as_deref(),
+                account.as_deref(),
+            ))
+            .await?;
             secrets.extend(chat.secrets.into_iter().filter_map(|(key, _, value)| {
                 Some((written.setting(key).filter(|name| missing.contains(name))?, value))
             }));
