@@ -46,6 +46,7 @@ pub async fn examine_machine(config: &Config) -> Vec<Finding> {
     let mut found = vec![settings(config), programs()];
     found.extend(runtimes(config));
     found.extend(super::browser::snap(Path::new("/")));
+    found.extend(super::crypttab::unread(Path::new("/")));
     found.extend(kernel());
     found.push(control_groups(config));
     found.extend(swap(config));

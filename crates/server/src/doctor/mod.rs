@@ -7,6 +7,7 @@
 //! - `readiness.rs` asks the daemon of this machine.
 
 mod browser;
+mod crypttab;
 mod machine;
 mod ports;
 mod readiness;
