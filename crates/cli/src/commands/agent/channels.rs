@@ -78,6 +78,9 @@ fn drawn(code: &QrCode, has_colours: bool) -> String {
 /// questions.
 pub async fn login(global: &Global, client: &Client, args: Login) -> Result<ExitCode> {
     let Login { agent, channel, relink } = args;
+    if channel == "whatsapp" {
+        eprintln!("note: an account that demands a passkey cannot be linked");
+    }
     if !relink {
         match exec::login(client, agent.clone(), channel.clone()).await {
             Err(error)

@@ -194,6 +194,8 @@ pub enum Agent {
     Exec(exec::Exec),
     /// Link an account to a channel of an agent; for WhatsApp, this shows the code to scan
     ///
+    /// A WhatsApp account that demands a passkey cannot be linked.
+    ///
     /// Example: `fleet-cluster agent login shop/support whatsapp`
     #[command(alias = "link")]
     Login(channels::Login),
