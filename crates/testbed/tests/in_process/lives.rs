@@ -5,6 +5,7 @@ use fleet_proto::v1::{
     access_service_client::AccessServiceClient, task_service_client::TaskServiceClient,
 };
 use fleet_testbed::{Testbed, agent_name, http::Client, run, task_request, within};
+use futures::future::join_all;
 use serde_json::{Value, json};
 
 const APPLY: &str = "/fleet.v1.ManifestService/ApplyManifest";
@@ -103,6 +104,65 @@ fn late_calls_for_a_customer_spare_the_next_one() {
         let neighbour = bed.grant("neighbour", GrantRole::Viewer, &["g"]).await;
         let neighbour = stating(&bed.node(1).public.with_bearer(&neighbour), &first);
         assert_eq!(refusal(&neighbour, GET, &other, 403).await, "NOT_ALLOWED");
+    });
+}
+
+#[test]
+fn the_id_of_one_fleet_ends_no_grant_of_another() {
+    run(async |bed| {
+        let shop = back_end(bed).await;
+        let created = shop.post(APPLY, &sign_up("first")).await.json(200);
+        let late = stating(&shop, &created["fleets"][0]["uniqueId"]);
+        bed.create_fleet("g").await;
+        let owner = |fleet, renew| {
+            let role = "GRANT_ROLE_OWNER";
+            json!({"grantId": "owner", "role": role, "fleetIds": [fleet], "renew": renew})
+        };
+        let (revoke, grant) =
+            ("/fleet.v1.GrantService/RevokeGrant", json!({"name": "grants/owner"}));
+        late.post(GRANT, &owner("f", false)).await.json(200);
+        late.post(GRANT, &owner("f", true)).await.json(200);
+        late.post(revoke, &grant).await.json(200);
+        shop.post(GRANT, &owner("g", false)).await.json(200);
+        assert_eq!(refusal(&late, revoke, &grant, 409).await, "ID_MISMATCH");
+        assert_eq!(refusal(&late, GRANT, &owner("f", true), 409).await, "ID_MISMATCH");
+    });
+}
+
+#[test]
+fn each_loser_of_a_race_for_a_name_learns_that_it_is_taken() {
+    run(async |bed| {
+        let shop = back_end(bed).await;
+        let requests = ["a", "b", "c", "d"].map(sign_up);
+        let answers = join_all(requests.iter().map(|it| shop.post(APPLY, it))).await;
+        let lost = answers.into_iter().filter(|it| it.status != 200);
+        let reasons: Vec<Value> = lost.map(|it| it.json(409)["error"]["code"].take()).collect();
+        assert_eq!(reasons, ["FLEET_EXISTS"; 3]);
+    });
+}
+
+#[test]
+fn two_workers_both_reach_the_same_smaller_plan() {
+    run(async |bed| {
+        let shop = back_end(bed).await;
+        let plan = |count: u32| {
+            let manifest = format!(
+                "fleets: {{f: {{bounds: {{agents: {count}}}, \
+                 agents: {{a: {{runtime: command, command: [/bin/cat], count: {count}}}}}}}}}"
+            );
+            json!({"manifest": manifest, "allowOvercommit": true, "prune": 1})
+        };
+        shop.post(APPLY, &plan(3)).await.json(200);
+        // The trial of the first worker ends while that of the second goes on.
+        let with_trial = |trial: &str| {
+            let mut request = plan(2);
+            request["trial"] = trial.into();
+            request
+        };
+        let requests = ["5s", "30s"].map(with_trial);
+        for answer in join_all(requests.iter().map(|it| shop.post(APPLY, it))).await {
+            answer.json(200);
+        }
     });
 }
 
