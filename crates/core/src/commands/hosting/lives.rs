@@ -125,6 +125,26 @@ pub(in crate::commands) fn check_ids(state: &State, command: &Command) -> Result
     let holds = |id: &UniqueId| state.unique_id(&id.name).as_ref().or(purged) == Some(id);
     match command.if_ids.iter().find(|id| !holds(id)) {
         Some(id) => Err(Rejection::IdMismatch(alloc::format!("{id}"))),
+        None => check_ended_grant(state, command),
+    }
+}
+
+/// Refuses to end a grant of other fleets than the stated ones, because its name has moved on.
+fn check_ended_grant(state: &State, command: &Command) -> Result<(), Rejection> {
+    let name = match &command.operation {
+        Operation::RevokeGrant(op) => &op.name,
+        Operation::CreateGrant(op) if op.renews => &op.grant.name,
+        _ => return Ok(()),
+    };
+    let Some(grant) = state.grants().get(name) else { return Ok(()) };
+    let is_own = |id: &UniqueId| match &id.name {
+        Named::Fleet(fleet) => grant.fleets.contains(fleet),
+        Named::Agent(agent) => grant.fleets.contains(&agent.fleet),
+        Named::Grant(stated) => stated == name,
+    };
+    let mut of_fleets = command.if_ids.iter().filter(|id| !matches!(id.name, Named::Grant(_)));
+    match of_fleets.next().filter(|_| !command.if_ids.iter().any(is_own)) {
+        Some(id) => Err(Rejection::IdMismatch(alloc::format!("the grant {name} for {id}"))),
         None => Ok(()),
     }
 }
