@@ -329,7 +329,10 @@ impl Steps<'_> {
         let session = self.session.anew(&drop);
         let stated = &self.stated[self.stated.partition_point(|it| it.stated.name < *name)];
         let mut now = Box::pin(compare(&session, stated, *options)).await?;
-        let are_put_off: bool = work.fleet.final_bounds.is_some() && work.awaits_prune();
+        // Another apply of the same manifest may have set the final bounds already.
+        let are_put_off: bool = work.fleet.final_bounds.is_some()
+            && work.awaits_prune()
+            && now.present_bounds != now.fleet.bounds;
         if let Some(meanwhile) = work.fleet.fleet.bounds.clone().filter(|_| are_put_off) {
             bounds::put_off(&mut now, meanwhile);
         }
