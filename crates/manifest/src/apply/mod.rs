@@ -16,7 +16,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use fleet_client::{PLANNED_AT, request_id};
-use fleet_proto::v1::{FleetClaim, WaitForAgentsRequest, wait_for_agents_request::Goal};
+use fleet_proto::v1::{
+    FleetClaim, WaitForAgentsRequest, manifest_step::Kind, wait_for_agents_request::Goal,
+};
 use fleet_types::limits::AGENTS_PER_PLAN_MAX;
 use futures::future::BoxFuture;
 use tonic::Code;
@@ -25,9 +27,9 @@ pub use self::results::Applied;
 use crate::{
     format::Contents,
     plan::{
-        Options, Rehearsal, ReviewedPlan,
+        Line, Options, Rehearsal, ReviewedPlan,
         claims::{Claims, Digests},
-        prune, rehearse_all,
+        name_taken, prune, rehearse_all,
     },
     refusal::Refusal,
     session::Session,
@@ -118,6 +120,8 @@ struct Run<'a> {
     prunable: BTreeSet<String>,
     /// True once the run has made room, which has changed the subjects of a reviewed plan.
     has_made_room: bool,
+    /// True if the run may only create fleets, and no earlier call with its key can have done so.
+    wants_new_names: bool,
     applied: Applied,
 }
 
@@ -127,7 +131,12 @@ impl Run<'_> {
         for (name, _) in claims.by_fleet.extract_if(.., |_, it| is_lost(it)) {
             self.digests.by_fleet.remove(&name);
             self.fleets.retain(|it| it.stated.name != name);
-            self.applied.note_overtaken(name);
+            let is_created = |line: &Line| line.kind == Kind::CreateFleet && line.name == name;
+            if self.wants_new_names && !self.applied.lines.iter().any(is_created) {
+                self.applied.fleets.insert(name.clone(), Err(name_taken(&name)));
+            } else {
+                self.applied.note_overtaken(name);
+            }
         }
     }
 
@@ -215,6 +224,7 @@ impl Run<'_> {
         let began = claims.first_revision.or(claims.revision).unwrap_or_default();
         if claims.first_revision.is_some() {
             self.request_id = "";
+            self.wants_new_names = false;
         }
         if claims.revision.is_none() && !self.request_id.is_empty() {
             session.note("warning: the key has no effect until all voters are upgraded".into());
@@ -268,6 +278,7 @@ pub async fn carry_out(
         request_id: &rollout.request_id,
         prunable: BTreeSet::new(),
         has_made_room: false,
+        wants_new_names: options.if_absent,
         applied: Applied::default(),
     };
     match Box::pin(run.rounds()).await {

@@ -380,6 +380,15 @@ fn joined<'a>(faults: impl Iterator<Item = &'a str>) -> Vec<String> {
     lines.into_iter().map(line).collect()
 }
 
+/// Returns the refusal for an apply that may only create the fleet `name`.
+pub(crate) fn name_taken(name: &str) -> Refusal {
+    let text = format!(
+        "fleet {name} exists or is being created, and this apply may only create fleets: choose \
+         another name [FLEET_EXISTS]"
+    );
+    Refusal::new(Code::AlreadyExists, "FLEET_EXISTS", text).with("subject", name.into())
+}
+
 impl Rehearsal {
     /// Returns the number of agents and schedules that the manifests do not name.
     pub fn unstated_count(&self) -> usize {
@@ -392,11 +401,7 @@ impl Rehearsal {
         let Some(Compared { name, .. }) = taken.filter(|_| self.options.if_absent) else {
             return Ok(());
         };
-        let text = format!(
-            "fleet {name} exists, and this apply may only create fleets: choose another name \
-             [FLEET_EXISTS]"
-        );
-        Err(Refusal::new(Code::AlreadyExists, "FLEET_EXISTS", text).with("subject", name.clone()))
+        Err(name_taken(name))
     }
 
     /// Returns all reasons why the manifests cannot be applied, as one error.
