@@ -11,7 +11,7 @@ use fleet_core::{FleetRejection, Lifecycle, Rejection, State, model::UniqueId};
 use fleet_manifest::{Refusal, export};
 use fleet_proto::{
     csv,
-    error::{from_rejection, status},
+    error::{from_rejection, reason, status},
     json::to_json,
     resource,
     v1::{
@@ -205,7 +205,12 @@ impl Export {
         self.add_usage(api.raft.read(State::first_monthly_usage_day).to_string()).await?;
         for source in &contents.sources {
             self.add_agent(source).await.map_err(|error| {
-                let text = format!("agent {} cannot be exported: {}", source.id, error.message());
+                let mut text =
+                    format!("agent {} cannot be exported: {}", source.id, error.message());
+                if matches!(reason(&error).as_deref(), Some("AGENT_STOPPED" | "FLEET_SUSPENDED")) {
+                    text += "; a stopped bot must have run once with its present HOME, so start or \
+                             delete the bot, and export again";
+                }
                 as_status(Refusal { text, ..error.into() })
             })?;
         }
