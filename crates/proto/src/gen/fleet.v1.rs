@@ -28846,9 +28846,10 @@ pub mod hosting_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Creates a fleet with the definitions of another fleet, and starts its agents. Needs an admin.
+        /// Creates a fleet with the definitions of another fleet, and starts its agents.
         ///
         /// The new fleet gets no values of secrets, HOMEs, accounts, ids of persons, grants or schedules.
+        /// This call and the next two need an admin or a provisioner.
         pub async fn copy_fleet(
             &mut self,
             request: impl tonic::IntoRequest<super::CopyFleetRequest>,
@@ -28874,7 +28875,7 @@ pub mod hosting_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Stops the agents of a fleet, and refuses every start until ResumeFleet. Needs an admin.
+        /// Stops the agents of a fleet, and refuses every start until ResumeFleet.
         pub async fn suspend_fleet(
             &mut self,
             request: impl tonic::IntoRequest<super::SuspendFleetRequest>,
@@ -28900,7 +28901,7 @@ pub mod hosting_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Ends a suspension, and starts the agents that the suspension has stopped. Needs an admin.
+        /// Ends a suspension, and starts the agents that the suspension has stopped.
         pub async fn resume_fleet(
             &mut self,
             request: impl tonic::IntoRequest<super::ResumeFleetRequest>,
@@ -28994,9 +28995,10 @@ pub mod hosting_service_server {
             tonic::Response<super::UndoBotEditResponse>,
             tonic::Status,
         >;
-        /// Creates a fleet with the definitions of another fleet, and starts its agents. Needs an admin.
+        /// Creates a fleet with the definitions of another fleet, and starts its agents.
         ///
         /// The new fleet gets no values of secrets, HOMEs, accounts, ids of persons, grants or schedules.
+        /// This call and the next two need an admin or a provisioner.
         async fn copy_fleet(
             &self,
             request: tonic::Request<super::CopyFleetRequest>,
@@ -29004,7 +29006,7 @@ pub mod hosting_service_server {
             tonic::Response<super::CopyFleetResponse>,
             tonic::Status,
         >;
-        /// Stops the agents of a fleet, and refuses every start until ResumeFleet. Needs an admin.
+        /// Stops the agents of a fleet, and refuses every start until ResumeFleet.
         async fn suspend_fleet(
             &self,
             request: tonic::Request<super::SuspendFleetRequest>,
@@ -29012,7 +29014,7 @@ pub mod hosting_service_server {
             tonic::Response<super::SuspendFleetResponse>,
             tonic::Status,
         >;
-        /// Ends a suspension, and starts the agents that the suspension has stopped. Needs an admin.
+        /// Ends a suspension, and starts the agents that the suspension has stopped.
         async fn resume_fleet(
             &self,
             request: tonic::Request<super::ResumeFleetRequest>,
