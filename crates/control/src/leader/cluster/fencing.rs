@@ -3,14 +3,15 @@
 //! Agents of classes that outlast the first fence follow later. This task also ends holds, which
 //! delay fences.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use fleet_core::{
-    Evidence, HoldChange, HoldNode, Node, NodeStatus, Operation,
+    Evidence, HoldChange, HoldNode, Node, Operation,
     scheduler::failover::{self, KnownAt},
 };
 use fleet_mutants::{Mutant, planted};
 use fleet_runtime::clock;
+use fleet_types::NodeId;
 use tonic::Code;
 
 use crate::{
@@ -18,6 +19,7 @@ use crate::{
         Leader, RETRY,
         cluster::signs::lease_port,
         driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+        homes::copies::Copies,
     },
     lease::table::OverdueNode,
 };
@@ -77,12 +79,12 @@ async fn fence(leader: &Leader, duty: &mut Duty, overdue: OverdueNode) {
             leader.leases.ran_until(it, reach, &leader.timing)
         })
     });
-    let others = leader.raft.read(|state| {
+    let (suspected, others): (BTreeSet<NodeId>, BTreeSet<NodeId>) = leader.raft.read(|state| {
         let suspected = leader.leases.suspected_lost(state, &leader.timing);
-        let others = state.nodes().values().filter(|it| it.status == NodeStatus::Active);
-        let others = others.map(|it| it.id).filter(|id| *id != node && !suspected.contains(id));
-        others.collect()
+        Copies::survivors(state, node).into_iter().partition(|id| suspected.contains(id))
     });
+    // The fence does not wait for these nodes, but their last reports must not attract its agents.
+    leader.copies.note_loss(&suspected);
     duty.wait(leader.copies.refresh_after_loss(others)).await;
     loop {
         let evidence = Evidence::LeaseExpired { waited_ms };
