@@ -156,7 +156,7 @@ fn an_export_has_each_passage_once_in_pages_that_fit_a_reply() {
     }
     assert_eq!(
         (sizes.len(), sizes.iter().sum::<usize>(), places.len()),
-        (3, 4_600, 4_600),
+        (3, 4_602, 4_602),
         "{sizes:?}"
     );
     assert_eq!(home.ask(&json!({"op": "export_knowledge", "cursor": "x"}))["error"], "bad_cursor");

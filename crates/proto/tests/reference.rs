@@ -56,6 +56,8 @@ const OTHER_CODES: &[&str] = &[
     NODE_PROBLEMS,
     VOTER_PROBLEMS,
     DIGEST_PROBLEMS,
+    SHARE_PROBLEMS,
+    "crates/api/src/home_waits.rs",
     "crates/core/src/model/tasks/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",
@@ -100,6 +102,8 @@ const DIGEST_PROBLEMS: &str = "crates/api/src/status/differing_voters.rs";
 const ABSENCE_PROBLEMS: &str = "crates/api/src/status/absent_nodes.rs";
 /// The file that names wrong clocks.
 const CLOCK_PROBLEMS: &str = "crates/api/src/status/clock_problems.rs";
+/// The file that names the fleets which have used up a share.
+const SHARE_PROBLEMS: &str = "crates/api/src/status/held_fleets.rs";
 /// The file that compares runtime definitions.
 const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
 /// The file that finds the problems about tasks and schedules.
@@ -280,6 +284,7 @@ fn the_page_of_problems_lists_every_problem() {
         DIGEST_PROBLEMS,
         ABSENCE_PROBLEMS,
         CLOCK_PROBLEMS,
+        SHARE_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
     assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));

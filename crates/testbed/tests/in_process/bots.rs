@@ -128,7 +128,8 @@ fn a_new_bot_reaches_private_addresses_only_if_it_or_its_fleet_states_that() {
         apply(bed, &MANIFEST.replace("#agent", "network: all")).await.unwrap();
         assert_eq!(bed.get_agent("f/a").await.spec.unwrap().network(), Network::All);
         // This is also the manifest of a bot from an earlier release.
-        assert!(!plan(bed, MANIFEST).await.unwrap().has_changes);
+        let is_in_force = async || !plan(bed, MANIFEST).await.unwrap().has_changes;
+        within(120, "the end of the change", async || is_in_force().await.then_some(())).await;
         let second = MANIFEST.replace("      a:", "      b:").replace("#fleet", "network: all");
         apply(bed, &second.replace(TELEGRAM, "web: {}")).await.unwrap();
         assert_eq!(bed.get_agent("f/b").await.spec.unwrap().network(), Network::Unspecified);

@@ -233,6 +233,9 @@ fn random_calls_of_a_bounded_fleet_change_nothing_of_another_fleet() {
         for id in used_ids.iter().step_by(8) {
             work(bed, &their_link, id).await;
         }
-        assert!(succeeded.len() >= 40 && succeeded.contains("UpdateFleet"), "{succeeded:?}");
+        assert!(
+            succeeded.len() >= 40 && succeeded.contains("UpdateFleetAndAgents"),
+            "{succeeded:?}"
+        );
     });
 }
