@@ -2,7 +2,7 @@
 
 use clap::Parser;
 pub use fleet_manifest::{
-    format::choices::{NetworkEntry, fleet_network},
+    format::choices::{NetworkEntry, bound_network},
     words::limits::bounds_in_words as in_words,
 };
 use fleet_proto::{
@@ -82,7 +82,7 @@ pub struct BoundOptions {
     #[arg(long, allow_negative_numbers = true, value_name = "PRIORITY")]
     max_priority: Option<i32>,
     /// Widest network of an agent: all, internet or local
-    #[arg(long, value_parser = fleet_network, value_name = "NETWORK")]
+    #[arg(long, value_parser = bound_network, value_name = "NETWORK")]
     max_network: Option<i32>,
     /// All hosts that agents may allow, with commas; --max-network removes this bound
     #[arg(long, value_parser = allowed_hosts::entry, value_delimiter = ',', value_name = "HOSTS")]

@@ -119,7 +119,7 @@ pub struct Definition {
     trials_ignore_chats: Option<bool>,
     /// Network of an agent that states none: all, internet or local [default: --max-network, but at
     /// most internet for a bot or under bounds]
-    #[arg(long, value_parser = bounds::fleet_network)]
+    #[arg(long, value_parser = models::network)]
     network: Option<i32>,
     /// Allowed hosts of an agent that states neither hosts nor a network.
     #[command(flatten)]

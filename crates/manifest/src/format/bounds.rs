@@ -39,12 +39,13 @@ impl From<BoundsEntry> for FleetBounds {
             cpu_millis,
             disk_bytes,
             priority,
-            network: NetworkEntry(network),
+            network,
             allowed_hosts,
             waiting_tasks,
             shares,
         } = entry;
         let allowed_hosts = allowed_hosts.map(|hosts| HostList { hosts });
+        let network: i32 = network.as_bound();
         Self {
             agents,
             memory_bytes,

@@ -69,9 +69,9 @@ pub fn network_name(network: Network) -> &'static str {
     }
 }
 
-/// Parses a network of a fleet. The cluster shows `all` as unspecified, so the result does, too.
-pub fn fleet_network(text: &str) -> Result<i32, String> {
-    network(text).map(|it| if NetworkEntry(it).name() == "all" { 0 } else { it })
+/// Parses the widest network that the bounds of a fleet allow.
+pub fn bound_network(text: &str) -> Result<i32, String> {
+    network(text).map(|it| NetworkEntry(it).as_bound())
 }
 
 /// A network of a fleet in a manifest, by its number in the API.
@@ -83,11 +83,16 @@ impl NetworkEntry {
     pub fn name(self) -> &'static str {
         network_name(self.0.try_into().unwrap_or_default())
     }
+
+    /// Returns the network as a bound. The cluster shows the bound `all` as unspecified.
+    pub(super) fn as_bound(self) -> i32 {
+        if self.name() == "all" { 0 } else { self.0 }
+    }
 }
 
 impl<'de> Deserialize<'de> for NetworkEntry {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        fleet_network(&String::deserialize(from)?).map(Self).map_err(D::Error::custom)
+        network(&String::deserialize(from)?).map(Self).map_err(D::Error::custom)
     }
 }
 
