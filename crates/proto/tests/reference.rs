@@ -57,7 +57,7 @@ const OTHER_CODES: &[&str] = &[
     VOTER_PROBLEMS,
     DIGEST_PROBLEMS,
     SHARE_PROBLEMS,
-    "crates/api/src/home_waits.rs",
+    "crates/api/src/status/agent_counts.rs",
     "crates/core/src/model/tasks/schedule.rs",
     "crates/proto/src/problems.rs",
     "crates/api/src/status/listing.rs",

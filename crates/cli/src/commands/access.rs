@@ -269,6 +269,9 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     if request.provisioning.is_some() {
         fleet_manifest::older_leader::require_for(client, "--fleet-prefix").await?;
     }
+    if request.renew {
+        fleet_manifest::older_leader::require_for(client, "--renew").await?;
+    }
     let names_fleets: bool = !args.fleets.is_empty() || args.fleet_prefix.is_some();
     let known = if names_fleets { list_fleets(client).await?.fleets } else { Vec::new() };
     let answer = call!(client, GrantServiceClient::create_grant, request).await?;
