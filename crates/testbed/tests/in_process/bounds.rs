@@ -283,9 +283,8 @@ fn a_purge_waits_for_an_absent_node_and_the_next_fleet_has_a_fresh_budget() {
         };
         assert_eq!(why(get(&only, "fleets/f").await), "GRANT_REVOKED");
         assert_eq!(why(get(&both, "fleets/f").await), "NOT_ALLOWED");
-        assert!(
-            get(&both, "fleets/g").await.unwrap().into_inner().fleet.unwrap().callers.is_empty()
-        );
+        let other = get(&both, "fleets/g").await.unwrap().into_inner().fleet.unwrap();
+        assert!(other.callers.is_empty());
     });
 }
 
