@@ -7,7 +7,7 @@
 # disk of that size.
 
 guest_packages=systemd-sysv,udev,dbus,iproute2,nftables,procps,openssh-server,restic,python3
-guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates,libmagic1
+guest_packages+=,linux-image-amd64,initramfs-tools,cryptsetup-bin,dmsetup,ca-certificates,libmagic1,libatomic1
 guest_packages+=,poppler-utils
 
 # Both addresses belong to the bridge. The setting `network` takes the first address for the internet.

@@ -55,7 +55,7 @@ check_basics() {
     is_at_least "$rust_wanted" "$rust_found"
   require "a second processor core" test "$(nproc)" -ge 2
   require "Python 3.11 or newer as python3" is_at_least 3.11 "$(python3 --version | cut -d ' ' -f 2)"
-  require "Node.js 18.18 or newer" is_at_least v18.18 "$(node --version)"
+  require "Node.js 26 or newer: install it from https://nodejs.org" is_at_least v26 "$(node --version)"
   require "$later_run_gib GiB of free space in /var/tmp" has_free_gib $later_run_gib /var/tmp
   require "namespaces with bridges and veth: use a machine or a virtual machine, not a container" \
     unshare --net --mount --pid --fork sh -ec 'ip link add br0 type bridge; ip link add v0 type veth peer name v1'

@@ -6,7 +6,7 @@ code_paths=(crates proto Cargo.toml Cargo.lock ':!*.md' ':!crates/'{bench,sim,te
 # The folder in which all checkouts of this machine build and test, see `in-build-tree`.
 build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/fleet-cluster}")
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
-node_version=${NODE_VERSION:-24.24.0}
+node_version=${NODE_VERSION:-26.15.1}
 npm_version=11.21.3
 openclaw_version=2026.9.6
 # Channels that every installation gets. OpenClaw itself has Telegram.
@@ -269,6 +269,8 @@ install_locked() {
   [ -f "$into/$program" ] || die "$name $version lacks $program: choose another version"
   chmod +x "$into/$program"
   ln -sfn "$program" "$into/$4"
+  # Node.js does not start without this library, which a minimal Debian lacks.
+  [ "$4" != node ] || echo libatomic1 >"$into/depends"
 }
 
 # Succeeds if a process runs a program to which a folder links, by whichever mount: runs_from FOLDER.

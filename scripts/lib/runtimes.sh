@@ -80,6 +80,7 @@ build_runtime() {
     /usr/bin/python3 -c 'import ctypes; ctypes.CDLL("libmagic.so.1")' 2>/dev/null || need libmagic1 libmagic.so.1
   else
     need npm npm
+    need libatomic1 "/usr/lib/$(uname -m)-linux-gnu/libatomic.so.1"
     echo "registry=$(npm config get registry)" >"$work/.npmrc"
   fi
   without_root "$work" "$work/packaging/runtimes/$name/build" "$work/built" "${@:3}" ||
