@@ -15,7 +15,7 @@ use std::{
 };
 
 use nix::sched::{CloneFlags, setns};
-use rand::Rng;
+use rand::RngExt;
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
 /// Longest frame in bytes. Ethernet frames are shorter.

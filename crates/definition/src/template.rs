@@ -24,7 +24,7 @@ fn uuid(name: &str) -> String {
     let mut bytes = Sha256::digest(name);
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    let hex: String = format!("{bytes:x}");
+    let hex: String = const_hex::encode(bytes);
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
 }
 

@@ -15,7 +15,7 @@ use std::{
 
 use fleet_home::{Freezer, HomeLabel, Homes, Index, Round, Skip, Source};
 use fleet_proto::home::{SyncEnd, SyncResponse};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const ROUNDS: usize = 200;
 

@@ -13,7 +13,7 @@ use fleet_proto::{
     host::{AgentKey, HomeReader, HomeReaders},
 };
 use fleet_types::{AgentId, NodeId};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 type Hash = Hmac<Sha256>;

@@ -56,7 +56,7 @@ pub(crate) fn copy_entry(
         entry.size += block.len() as u64;
         block.clear();
     }
-    entry.sha256 = format!("{:x}", whole.finalize());
+    entry.sha256 = const_hex::encode(whole.finalize());
     Ok(entry)
 }
 

@@ -48,7 +48,7 @@ impl Watches {
     /// Counts a further watch of a fleet that has `own` of them. Returns false if it gets no more.
     pub(crate) fn take(&self, own: usize) -> bool {
         let add = |all: usize| share::has_room(self.limit, all + 1, own + 1).then_some(all + 1);
-        self.taken.fetch_update(Relaxed, Relaxed, add).is_ok()
+        self.taken.try_update(Relaxed, Relaxed, add).is_ok()
     }
 
     pub(crate) fn give_back(&self, count: usize) {

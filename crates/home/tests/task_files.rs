@@ -31,7 +31,8 @@ fn an_archive_keeps_its_format_and_notices_each_changed_byte() {
     let stored = folders.store_result("r", "hi", &folders.outputs(TASK).unwrap()).unwrap();
     let digests = |data: &[u8]| {
         let digest = Sha256::digest(data);
-        [format!("\x1a\x40{digest:x}\x22\x20").into_bytes(), digest.to_vec()].concat()
+        [format!("\x1a\x40{}\x22\x20", const_hex::encode(digest)).into_bytes(), digest.to_vec()]
+            .concat()
     };
     let golden = [
         b"hi\xff\x0a\x66\x10\x02".to_vec(),
@@ -111,7 +112,7 @@ fn inputs_stay_while_tasks_need_them_and_each_fleet_has_its_own_room() {
     let data = tempfile::tempdir().unwrap();
     let inputs = TaskInputs::new(data.path());
     let fleet = "f".parse().unwrap();
-    let sha256 = format!("{:x}", Sha256::digest("x"));
+    let sha256 = const_hex::encode(Sha256::digest("x"));
     let files = [TaskFile { name: "a".into(), size_bytes: 1, sha256, executable: false }];
     for key in 1..=3 {
         inputs.write(&fleet, 9, 0, b"x").unwrap();

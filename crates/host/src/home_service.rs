@@ -165,7 +165,7 @@ fn is_for_history(start: &SyncStart) -> bool {
 
 /// Compresses a response.
 fn pack(response: &SyncResponse) -> SyncResponse {
-    let packed = lz4_flex::compress_prepend_size(&response.encode_to_vec());
+    let packed = lz4_flex::block::compress_prepend_size(&response.encode_to_vec());
     SyncResponse { packed, ..SyncResponse::default() }
 }
 

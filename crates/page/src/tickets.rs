@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Mutex};
 
 use fleet_client::Context;
 use fleet_runtime::clock;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 
 /// Time for which the code of a link works, in milliseconds.
@@ -55,7 +55,10 @@ impl Tickets {
 
     fn issue(&self, purpose: &str, rights: Rights) -> String {
         let content = format!("{}-{}", clock::now().0, u8::from(rights.reads_logs));
-        format!("{content}-{:x}", self.mac(purpose, &content).finalize().into_bytes())
+        format!(
+            "{content}-{}",
+            const_hex::encode(self.mac(purpose, &content).finalize().into_bytes())
+        )
     }
 
     /// Returns the rights of a ticket and the time of its issue, if it is younger than `life_ms`.

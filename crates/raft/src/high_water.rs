@@ -51,8 +51,8 @@ fn unseal<const COUNT: usize>(sealed: &[u8]) -> Option<[u64; COUNT]> {
         return None;
     }
     let mut numbers = [0; COUNT];
-    for (number, bytes) in numbers.iter_mut().zip(content.chunks_exact(8)) {
-        *number = u64::from_le_bytes(bytes.try_into().ok()?);
+    for (number, bytes) in numbers.iter_mut().zip(content.as_chunks::<8>().0) {
+        *number = u64::from_le_bytes(*bytes);
     }
     Some(numbers)
 }

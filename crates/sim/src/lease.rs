@@ -16,7 +16,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 
 pub use fleet_types::AgentClass;
 use fleet_types::{LeaseProfile, LeaseTiming};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::mistake::Mistake;

@@ -1,7 +1,7 @@
 //! The voters, as far as leases depend on them: the newest term of each voter, and the time of its
 //! last answer to a leader.
 
-use rand::{Rng, seq::index::sample};
+use rand::{RngExt, seq::index::sample};
 use rand_chacha::ChaCha8Rng;
 
 /// Number of voters, and the number that forms a quorum.

@@ -11,7 +11,7 @@ use fleet_core::{
 use fleet_types::{
     AgentId, AgentName, Epoch, FleetName, LeaseProfile, LeaseTiming, NodeId, Timestamp,
 };
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::{

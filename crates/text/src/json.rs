@@ -80,7 +80,7 @@ impl Builder {
                 self.budget.take(1, line)?;
                 let mut entries = Vec::with_capacity(object.properties.len());
                 for property in object.properties {
-                    let line = self.lines.of(property.range.start);
+                    let line = self.lines.of(property.start());
                     let key = property.name.into_string();
                     entries.push(Entry { key, line, value: self.node(property.value, depth + 1)? });
                 }

@@ -53,7 +53,7 @@ fn contents(home: &Path) -> Option<Contents> {
     let mut contents: Contents = Contents::new();
     for entry in WalkDir::new(home).min_depth(1) {
         let entry: DirEntry = entry.ok()?;
-        let about: Metadata = entry.metadata().ok()?;
+        let about: Metadata = fs::symlink_metadata(entry.path()).ok()?;
         let bytes: Vec<u8> = match about.file_type() {
             kind if kind.is_dir() => Vec::new(),
             kind if kind.is_file() && about.mode() & 0o6000 == 0 => fs::read(entry.path()).ok()?,
@@ -88,7 +88,10 @@ fn unpack(archive: &[u8]) -> Option<Contents> {
         let path: &Path = entry.path();
         let is_home: bool =
             path.starts_with("/scratch/homes/f/first") || path.ends_with("first/new");
-        assert!(is_home || entry.metadata().is_ok_and(|it| it.uid() != UID), "{path:?} is outside");
+        assert!(
+            is_home || fs::symlink_metadata(path).is_ok_and(|it| it.uid() != UID),
+            "{path:?} is outside"
+        );
     }
     if let Err(StoreError::File(error)) = &imported {
         assert_eq!(error.source.kind(), std::io::ErrorKind::InvalidFilename, "{error:?}");

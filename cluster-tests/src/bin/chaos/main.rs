@@ -35,7 +35,7 @@ use nix::{
     sys::time::{TimeSpec, TimeValLike},
     time::{ClockId, clock_gettime, clock_settime},
 };
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
@@ -75,8 +75,8 @@ struct Args {
     agents: u32,
     /// Lease profile; the length and the frequency of faults depend on it; `default` with --sick
     /// and --bad-day
-    #[arg(long, default_value = "fast", default_value_if("sick", IsPresent, "default"))]
-    #[arg(default_value_if("bad_day", IsPresent, "default"))]
+    #[arg(long, default_value = "fast")]
+    #[arg(default_value_ifs(["sick", "bad_day"].map(|it| (it, IsPresent, "default"))))]
     profile: Profile,
     /// Name of a deliberate mistake that the test must detect; see fleet-mutants
     #[arg(long)]

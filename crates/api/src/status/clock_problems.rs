@@ -43,7 +43,7 @@ fn cluster_age_ms(state: &State, leader: NodeId, created: Timestamp, now: Timest
     let steps = own.filter_map(|event| match event.what {
         // A clock that was before the creation has only caught up, as after an empty battery.
         EventKind::NodeNews(NodeNews::ClockStepped { by_ms }) => {
-            Some(by_ms).filter(|_| by_ms < 0 || event.at >= created.plus_ms(by_ms.unsigned_abs()))
+            (by_ms < 0 || event.at >= created.plus_ms(by_ms.unsigned_abs())).then_some(by_ms)
         }
         _ => None,
     });

@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn each_command_has_a_man_page() {
         let directory = tempfile::tempdir().unwrap();
-        run(Manual::Man { into: directory.path().join("man1") }, Args::documented()).unwrap();
+        let code = run(Manual::Man { into: directory.path().join("man1") }, Args::documented());
+        assert_eq!(code.unwrap(), ExitCode::SUCCESS);
         let page = directory.path().join("man1/fleet-cluster-agent-create.1");
         assert!(fs::read_to_string(page).unwrap().contains("runtime"));
     }

@@ -11,7 +11,7 @@
 //! - A caller that asks for a join token again, because the answer was lost, gets the same token.
 
 use fleet_types::{AgentId, RequestId, TokenId};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 /// Returns the secret for a purpose.

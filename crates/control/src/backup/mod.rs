@@ -26,6 +26,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use digest_io::IoWrapper;
 use fleet_core::RULES;
 use fleet_proto::v1;
 use fleet_raft::Saved;
@@ -148,9 +149,9 @@ fn digest(bytes: &[u8]) -> String {
 
 /// Returns the SHA-256 of everything that follows in `source`, and its length in bytes.
 fn digest_rest(mut source: impl Read) -> io::Result<(String, u64)> {
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     let bytes = io::copy(&mut source, &mut hash)?;
-    Ok((const_hex::encode(hash.finalize()), bytes))
+    Ok((const_hex::encode(hash.0.finalize()), bytes))
 }
 
 /// The parts of a new backup that do not follow from the state.

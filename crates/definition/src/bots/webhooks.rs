@@ -1,7 +1,7 @@
 //! Decides which channels of a bot come through the cluster, and makes Telegram's secret token.
 
 use fleet_proto::v1::{Bot, BotChannel};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 /// The stored path to which Telegram sends its updates, in every runtime.

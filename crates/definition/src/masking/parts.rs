@@ -41,7 +41,7 @@ fn percent_decoded(text: &str) -> Option<String> {
     for piece in pieces {
         match piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
             Some(byte) => bytes.extend([byte].into_iter().chain(piece.bytes().skip(2))),
-            None => bytes.extend([b'%'].into_iter().chain(piece.bytes())),
+            None => bytes.extend(b"%".iter().copied().chain(piece.bytes())),
         }
     }
     String::from_utf8(bytes).ok().filter(|decoded| decoded != text)

@@ -9,7 +9,7 @@ mod table;
 mod tests;
 
 use fleet_proto::{host::Assignment, v1::ModelProperties};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 pub use self::table::ModelTable;
@@ -30,7 +30,8 @@ pub(crate) const IN_COMMAND: [&str; 4] = ["model", "model_url", "model_api", "mo
 pub fn entry_key(assignment: &Assignment) -> String {
     let mac = Hmac::<Sha256>::new_from_slice(assignment.token.as_bytes());
     let mac = mac.expect("any length is a key").chain_update("local entry").finalize();
-    format!("{KEY_PREFIX}{}.{}.{:x}", assignment.fleet, assignment.agent, mac.into_bytes())
+    let mac: String = const_hex::encode(mac.into_bytes());
+    format!("{KEY_PREFIX}{}.{}.{mac}", assignment.fleet, assignment.agent)
 }
 
 /// Returns the address of the route and the name of the model that an agent names, if it names one.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use fleet_proto::home::{Block, Change, SyncEnd, SyncResponse, change::Kind};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::fixture::{Contents, Fixture, assert_same, contents};
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use rustix::fs::{major, minor, statfs};
 
 use super::{
@@ -178,7 +178,7 @@ impl Habits {
         let ways: &[&str] = &WAYS[..WAYS.len() - if is_in_memory { WAYS_ON_DISK } else { 0 }];
         let mut some = |all: &[&'static str]| {
             let count: usize = random.random_range(1..=2);
-            all.choose_multiple(random, count).copied().collect()
+            all.sample(random, count).copied().collect()
         };
         Self { routes: some(&ROUTES), ways: some(ways), afterwards: some(&AFTERWARDS) }
     }

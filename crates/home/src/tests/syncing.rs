@@ -14,7 +14,7 @@ use std::{
 };
 
 use fleet_proto::home::{Change, ExtendedAttribute, ExtendedAttributes, SyncResponse, change};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::fixture::{Fixture, assert_same, contents, data_bytes, settle};
 use crate::{Receiver, SourceError, StoreError, journal, store::Work, tree::Tree, writer::Writer};

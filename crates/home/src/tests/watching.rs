@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_proto::home::{SyncEnd, SyncResponse};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     fixture::{Fixture, Running, settle},

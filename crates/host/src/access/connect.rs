@@ -279,7 +279,7 @@ impl Host {
         let counted: Counted =
             Counted::admit(target.calls(), kind).ok_or_else(|| self.ending(id))?;
         // The web chat always has an open request for news, and repeats each of its requests.
-        let counted: Option<Counted> = Some(counted).filter(|_| !start.needs_web_chat);
+        let counted: Option<Counted> = (!start.needs_web_chat).then_some(counted);
         let admit = |path| Socket::admit(self, id, &target.assignment, path, number).map(Box::new);
         let socket = start.public_path.strip_prefix(SOCKET_PREFIX).map(admit).transpose()?;
         let agent: TcpStream = self.open_port(&target, port, wait).await?;

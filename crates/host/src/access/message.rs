@@ -96,7 +96,7 @@ impl Folder {
         // A file under a reused request id must not keep the end of an earlier, longer file.
         let sizes: Vec<usize> = message.attachments.iter().map(|it| it.data.len()).collect();
         let key: String = format!("{} {} {sizes:?}", message.session, message.request_id);
-        let digest: String = format!("{:x}", Sha256::digest(key));
+        let digest: String = const_hex::encode(Sha256::digest(key));
         Self { home: host.homes().of(id).home().into(), name: format!("message-{digest:.24}") }
     }
 

@@ -19,7 +19,7 @@ use fleet_proto::{
 };
 use fleet_restic::{Effort, Restic};
 use fleet_types::AgentId;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use rustix::fs::{self as raw, AtFlags, FileType, Mode, OFlags, Timespec, Timestamps, XattrFlags};
 
 use super::{

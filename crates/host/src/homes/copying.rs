@@ -130,7 +130,7 @@ fn unpack(response: SyncResponse) -> Result<SyncResponse, CopyError> {
     if usize::try_from(length).is_ok_and(|length| length > MESSAGE_BYTES_MAX) {
         return Err(CopyError::Short);
     }
-    let bytes = lz4_flex::decompress_size_prepended(&response.packed);
+    let bytes = lz4_flex::block::decompress_size_prepended(&response.packed);
     let bytes = bytes.map_err(|_| CopyError::Short)?;
     SyncResponse::decode(bytes.as_slice()).map_err(|_| CopyError::Short)
 }

@@ -75,7 +75,7 @@ impl Proxy {
     }
 
     fn refuse(&self, caller: &Caller, host: &HostPort, reason: Reason, entry: &HostPort) -> Status {
-        let missing = Some(entry).filter(|_| reason != Reason::BlockedAddress);
+        let missing = (reason != Reason::BlockedAddress).then_some(entry);
         self.report(caller.assignment.uid, host, reason, missing);
         let why = match reason {
             Reason::PrivateAddress => "its allowed_hosts lacks the host's private address",

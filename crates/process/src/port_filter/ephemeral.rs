@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn reserved_ports_are_left_out() {
-        assert_eq!(unreserved("32768\t60999\n", "\n"), [32_768..=60_999]);
+        assert_eq!(unreserved("32768\t60999\n", "\n"), Vec::from_iter(Some(32_768..=60_999)));
         let ranges = unreserved("32768\t60999\n", "80,10240-32768,40000,60990-61000,65535\n");
         assert_eq!(ranges, [32_769..=39_999, 40_001..=60_989]);
         assert!(unreserved("32768\t65535\n", "0-65535\n").is_empty());

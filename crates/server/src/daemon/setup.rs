@@ -18,7 +18,7 @@ use fleet_proto::{
 };
 use fleet_raft::OpenError;
 use fleet_types::{ClusterId, Host, HostPort, InvalidAddress, LeaseProfile, NodeId, NodeName};
-use rand::RngCore;
+use rand::Rng;
 
 /// The number of the first node of a cluster. Later numbers are log indexes, which are larger.
 pub const FIRST_NODE: NodeId = NodeId(1);

@@ -10,7 +10,7 @@ use fleet_core::{Agent, State, model::BotChannel};
 use fleet_definition::bots::{SMS_PATH, TELEGRAM_PATH, secret_token};
 use fleet_proto::storage::HttpRequest;
 use fleet_types::{AgentId, SecretName};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 const SLACK: &str = "/slack";

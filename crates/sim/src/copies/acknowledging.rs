@@ -3,7 +3,7 @@
 use fleet_core::commands::{NewList, SetCopyLists};
 use fleet_supervision::acknowledgements::{Acknowledgements, Need, Release};
 use fleet_types::{Generation, StateNumber};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     CALM_MS, Mistake, NODES_MAX, TIMING, World,

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use fleet_core::{Cause, EvictAgents, Eviction, Operation};
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 use super::{CALM_MS, World, acknowledging::WRITES_IN_FAULTS, disk::Files, node_id};

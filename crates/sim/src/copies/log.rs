@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use fleet_core::{Command, Operation, Outcome, apply, commands::SetCopyLists};
 use fleet_types::Timestamp;
-use rand::{Rng, seq::IteratorRandom};
+use rand::{RngExt, seq::IteratorRandom};
 
 use super::{TIMING, World, leader::Leader};
 

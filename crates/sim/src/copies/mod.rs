@@ -45,7 +45,7 @@ use fleet_core::{
     Node, NodeStatus, Operation, SetMovePolicy, State,
 };
 use fleet_types::{AgentClass, AgentId, LeaseProfile, LeaseTiming, NodeId};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::{faults::Weather, judge::Account, leader::Leader, log::Log, machine::Machine};

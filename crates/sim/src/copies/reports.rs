@@ -10,7 +10,7 @@ use fleet_core::{
     },
 };
 use fleet_types::{Epoch, Gap, Generation, Owner, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     Mistake, World,

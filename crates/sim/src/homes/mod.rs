@@ -22,7 +22,7 @@ use fleet_core::{
     },
 };
 use fleet_types::{AgentClass, AgentId, Descent, NodeId, Owner, Start, Timestamp};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::{

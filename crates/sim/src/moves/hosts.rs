@@ -9,7 +9,7 @@ use fleet_core::{
     },
 };
 use fleet_types::{Generation, NodeId, StateNumber};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Mistake, World};
 

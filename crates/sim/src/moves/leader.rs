@@ -15,7 +15,7 @@ use fleet_core::{
     },
 };
 use fleet_types::{AgentId, NodeId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Mistake, World};
 use crate::Broken;

@@ -15,7 +15,7 @@ use fleet_core::{
     Operation, Schedulable, SetSchedulable, State, apply, scheduler::planner::Planner,
 };
 use fleet_types::{AgentId, FleetName, NodeId, Timestamp};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::{

@@ -7,7 +7,7 @@ use fleet_core::{
     scheduler::{failover, pending},
 };
 use fleet_types::{AgentClass, AgentId, FleetName, NodeId, TaskId};
-use rand::{Rng, SeedableRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, seq::IteratorRandom};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Mistake, Work, World};

@@ -1,7 +1,7 @@
 //! Chooses the events of a world. Nodes are named by their numbers, from 1 on.
 
 use fleet_types::AgentId;
-use rand::{Rng, SeedableRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, seq::IndexedRandom};
 use rand_chacha::ChaCha8Rng;
 
 use crate::script::Defect;

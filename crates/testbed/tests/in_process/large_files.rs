@@ -8,7 +8,7 @@ use fleet_proto::{
     },
 };
 use fleet_testbed::{Testbed, agent_request, run};
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use tonic::Status;
 
 fn file(path: &str, content: Vec<u8>) -> Vec<File> {

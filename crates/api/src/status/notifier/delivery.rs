@@ -15,7 +15,7 @@ use fleet_core::{State, model::Notifier};
 use fleet_proto::v1::{NotifierTarget, notifier::Kind};
 use fleet_runtime::clock;
 use fleet_types::{NotifierName, Timestamp};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use prometheus::{IntCounterVec, Opts};
@@ -82,7 +82,8 @@ fn request(
         let seconds = clock::cluster_now().0 / 1_000;
         let mac = Hmac::<Sha256>::new_from_slice(target.signing_key.as_bytes());
         let mac = mac.expect("any length is a key").chain_update(format!("{seconds}.{body}"));
-        let signature = format!("t={seconds},v1={:x}", mac.finalize().into_bytes());
+        let signature =
+            format!("t={seconds},v1={}", const_hex::encode(mac.finalize().into_bytes()));
         request = request.header("fleet-signature", signature);
     }
     Ok(request.body(body)?)

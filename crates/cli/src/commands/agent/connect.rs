@@ -181,7 +181,7 @@ pub async fn run(client: &Client, args: Connect) -> Result<()> {
         );
         browse(&format!("http://{address}{ENTRANCE}{code}"));
     }
-    let page = Mutex::new(Some(opened.page).filter(|_| args.open));
+    let page = Mutex::new(args.open.then_some(opened.page));
     let entrance = Entrance { request: format!("GET {ENTRANCE}{code} "), page };
     let shared = Arc::new((client.clone(), start, entrance));
     loop {

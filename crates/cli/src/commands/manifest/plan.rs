@@ -107,7 +107,7 @@ pub async fn plan(global: &Global, Planning { manifest, save }: Planning) -> Res
     Ok(match planned.await {
         // `plan` uses 1 to report changes, so that a failure needs another code.
         Err(error) if exit::code_of(&error) == 1 => {
-            exit::code(Err(error));
+            let _ = exit::code(Err(error));
             ExitCode::from(2)
         }
         other => exit::code(other),

@@ -59,7 +59,7 @@ impl Inputs {
             let entry: DirEntry = entry?;
             if !entry.file_type().is_dir() {
                 let name: PathBuf = base.join(entry.path().strip_prefix(path)?);
-                self.add(&name, entry.path(), &entry.metadata()?)?;
+                self.add(&name, entry.path(), &entry.path().symlink_metadata()?)?;
             } else if entry.path().ends_with(".git/refs") {
                 // Git knows no repository without this folder, which `git gc` empties.
                 let has_files: bool =

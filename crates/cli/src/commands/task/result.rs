@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, ValueEnum};
+use digest_io::IoWrapper;
 use fleet_client::{
     Client,
     task_files::{Download, list_files},
@@ -57,10 +58,10 @@ fn folder(text: &str) -> Result<PathBuf, &'static str> {
 
 /// Returns whether `path` is a regular file with the content of `file`.
 fn is_saved(path: &Path, file: &TaskFile) -> bool {
-    let mut digest: Sha256 = Sha256::new();
+    let mut digest: IoWrapper<Sha256> = IoWrapper(Sha256::new());
     path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() == file.size_bytes)
         && File::open(path).and_then(|mut it| io::copy(&mut it, &mut digest)).is_ok()
-        && const_hex::encode(digest.finalize()) == file.sha256
+        && const_hex::encode(digest.0.finalize()) == file.sha256
 }
 
 /// Returns the next block. Waits for a node that is away, because the HOME may be moving.

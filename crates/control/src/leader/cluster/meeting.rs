@@ -35,7 +35,7 @@ pub(in crate::leader) const RHYTHM: Rhythm =
     Rhythm::new("search for nodes after a recovery", &[Topic::Nodes]).with_pause(POLL);
 
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let (request, nodes) = leader.raft.read(|state| {
             let recovery = state.cluster().map(|cluster| cluster.recovery.clone());
             let recovery = recovery.unwrap_or_default();

@@ -51,7 +51,7 @@ pub(in crate::leader) const RHYTHM: Rhythm =
 pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
     let mut watches: BTreeMap<(FleetName, Timestamp), Watch> = BTreeMap::new();
     let began = Instant::now();
-    for look in 0_u64.. {
+    for look in 0..=u64::MAX {
         let fleets = leader.raft.read(changing);
         watches.retain(|key, _| fleets.contains_key(key));
         let is_changing = !fleets.is_empty();

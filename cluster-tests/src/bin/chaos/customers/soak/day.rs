@@ -17,7 +17,7 @@ use std::{
 use anyhow::{Result, anyhow, ensure};
 use cluster_tests::Cluster;
 use fleet_proto::v1::{Node, node_condition::Kind};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{

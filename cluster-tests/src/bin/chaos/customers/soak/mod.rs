@@ -30,7 +30,7 @@ use std::{
 use anyhow::{Result, anyhow};
 use clap::ValueEnum;
 use cluster_tests::{Cluster, read_checkout};
-use rand::{Rng, seq::SliceRandom};
+use rand::{RngExt, seq::SliceRandom};
 use rand_chacha::ChaCha8Rng;
 
 use self::{backups::Backups, desk::Desk, samples::Samples};

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result};
 use cluster_tests::Cluster;
 use fleet_proto::v1::{Node, node::State};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use crate::{

@@ -11,7 +11,7 @@ use fleet_client::Link;
 use fleet_proto::v1::{
     ListTasksRequest, ListTasksResponse, Task, task::State, task_service_client::TaskServiceClient,
 };
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 

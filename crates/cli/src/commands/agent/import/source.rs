@@ -231,7 +231,7 @@ fn pack_entry(
             eprintln!("{} is a link to {}, which is not imported", name.display(), old.display());
         }
         let mut header = Header::new_gnu();
-        header.set_metadata(&entry.metadata()?);
+        header.set_metadata(&entry.path().symlink_metadata()?);
         header.set_entry_type(EntryType::Symlink);
         header.set_size(0);
         archive.append_link(&mut header, name, new.unwrap_or(old))

@@ -264,7 +264,7 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
         answers.secrets()
     };
     store(global, &client, &id, secrets).await?;
-    Box::pin(apply(global, applying)).await.inspect_err(|_| {
+    Box::pin(apply(global, applying)).await.map(drop).inspect_err(|_| {
         eprintln!("{shown} and the secrets are saved: mend the error, and repeat this command");
     })?;
     let agents = list_agents(&client, Some(id.fleet.as_str())).await?.agents;

@@ -1,7 +1,7 @@
 //! Tries the tokens of Slack, Discord and Meta, with calls that change nothing there.
 
 use anyhow::{Result, ensure};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use http::{Method, StatusCode};
 use serde_json::Value;
 use sha2::Sha256;
