@@ -42,8 +42,8 @@ pub fn binary() -> PathBuf {
 /// Returns a program of the tests, which the packages lack.
 pub fn harness_program(name: &str) -> PathBuf {
     let own: PathBuf = env::current_exe().unwrap();
-    // Cargo puts tests into the folder `deps`, below the programs.
-    own.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).unwrap().join(name)
+    // Cargo puts tests into a folder somewhere below the programs.
+    own.ancestors().map(|folder| folder.join(name)).find(|path| path.is_file()).unwrap()
 }
 
 /// Returns the path of a file of this checkout, given relative to its root.
