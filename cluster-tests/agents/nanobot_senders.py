@@ -71,7 +71,10 @@ def numbers_of_owners() -> None:
 def stored_files_of_services() -> None:
     inbox = Path.home() / ".nanobot/inbox"
     shutil.copytree(FIXTURE.with_name("nanobot-services-1"), inbox, dirs_exist_ok=True)
-    find("fleet_people:load")((inbox / "people.json").read_text())
+    shutil.copy(FIXTURE.with_name("whatsapp-people-1") / "linked-people.json", inbox)
+    for channel, path in find("fleet_people:FILES").items():
+        find("fleet_people:load")(channel, path.read_text())
+    assert find("fleet_sessions:all_ids")("whatsapp:+15550101") == ["whatsapp:+77", "whatsapp:+15550101"]
     assert find("fleet_people:address_of")("US.1") == "15550102"
     mark = find("fleet_quotes:quotes")().mark_of("wamid.1")
     assert mark.words_in("15550101", "A1") == "A1"

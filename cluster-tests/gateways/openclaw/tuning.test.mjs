@@ -116,6 +116,13 @@ test("a stored note on the outcome of an approval is read again", () => {
   assert.ok(String(read).startsWith(require("./rules.json").desk.note));
 });
 
+test("the stored ids of a guest on WhatsApp are read again", () => {
+  fs.cpSync(`${ROOT}/cluster-tests/fixtures/whatsapp-people-1/people`, `${STORE}/people`, { recursive: true });
+  const script = `require("./whatsapp-numbers.cjs").idsOf("whatsapp:15550101").join()`;
+  const read = execFileSync(process.execPath, ["--print", script], { cwd: TUNING, env: { HOME } });
+  assert.equal(String(read).trim(), "whatsapp:+15550101,whatsapp:+99977");
+});
+
 test("the stored mark of a refused answer is read again", () => {
   fs.cpSync(`${ROOT}/cluster-tests/fixtures/openclaw-refused-1`, `${STORE}/refused`, { recursive: true });
   const script = `require("./unsent.cjs")

@@ -121,6 +121,62 @@ a guest is one guest, with or without a number:
     - {owner: {op: erase, gets: {erased: 1}}, home_lacks: [quince]}
     - {guest: Cy, owner: {op: block, guest: "whatsapp_cloud:US.{number}"}, say: Q7, report: {left: {blocked: 2}}}
 
+a guest of a linked WhatsApp keeps the conversation when the number shows:
+  channels: [whatsapp]
+  steps:
+    - {traits: {hidesNumber: true}, say: Q1 medlar, read: A1, settle: true}
+    - {traits: {}, say: Q2, read: A2, request: ~medlar, settle: true, owner: {op: list, gets: {total: 1}}}
+    - {owner: {op: erase, gets: {erased: 1}}, home_lacks: [medlar]}
+
+a block on a linked WhatsApp holds with and without a phone number:
+  channels: [whatsapp]
+  steps:
+    - {traits: {hidesNumber: true}, say: Q1, read: A1, settle: true}
+    - owner: {op: block, guest: &hidden {by: {nanobot: "whatsapp:+99{number}", openclaw: "whatsapp:+99999{number}"}}}
+    - {traits: {}, say: Q2, report: {left: {blocked: 1}}, owner: {op: list, gets: {conversations: [{is_blocked: true}]}}}
+    - {owner: {op: unblock}, say: Q3, read: A3, turns: {Q2: 0}}
+    # This guest is blocked before the first message.
+    - {guest: Bo, owner: {op: block, guest: *hidden}, say: Q4, report: {left: {blocked: 2}}}
+
+both ids of a linked WhatsApp outlast a restart, and the loss of the library's list:
+  slow: true
+  channels: [whatsapp]
+  steps:
+    - {owner: {op: block}, say: Q1, report: {left: {blocked: ">0"}}, settle: true, stop: SIGTERM}
+    # A new link begins without this list.
+    - {if: nanobot, sql: ["{home}/.nanobot/whatsapp-auth/neonize.db", "DELETE FROM whatsmeow_lid_map WHERE pn = '{number}'"]}
+    - {if: openclaw, remove: "{home}/.openclaw/credentials/whatsapp/default/lid-mapping-{number}.json"}
+    - {if: openclaw, remove: "{home}/.openclaw/credentials/whatsapp/default/lid-mapping-99{number}_reverse.json"}
+    - {start: {}, traits: {hidesNumber: true}, say: Q2, settle: true, report: {left: {blocked: ">0"}}, turns: {Q2: 0}}
+
+conversations and blocks that are stored under either id belong to one guest:
+  slow: true
+  channels: [whatsapp]
+  steps:
+    - each:
+        of: [Ada, Bo]
+        steps:
+          - {guest: "{it}", traits: {hidesNumber: true}, say: "Q1 {it}berry", read: A1, settle: true}
+    - {owner: {op: block, guest: *hidden}, stop: SIGTERM}
+    # Earlier releases had no list of their own. A number with rights gets a second conversation.
+    - {guest: Ada, remove: &people {by: {nanobot: "{home}/.nanobot/inbox/linked-people.json", openclaw: "{home}/.openclaw/fleet/people"}}}
+    - {start: {bot: {channels: {whatsapp: {me: ["+{number}"]}}}}, traits: {}, say: Q2 sloe, read: A2, settle: true}
+    - {guest: Bo, traits: {}, say: Q3, report: {left: {blocked: ">0"}}, settle: true, stop: SIGTERM, remove: *people}
+    - {start: {bot: {channels: {whatsapp: {me: ["+15550100"]}}}}, owner: {op: list, gets: {conversations: [{is_blocked: true}]}}}
+    - {guest: Ada, owner: {op: erase, gets: {erased: 2}}, home_lacks: [Adaberry, sloe], turns: {Q3: 0}}
+    # An older HOME knows this guest only by the hidden id.
+    - {guest: Bo, stop: SIGTERM, erasure_due: true, start: {}, home_loses: [Boberry]}
+
+an owner who has hidden the number is the owner once WhatsApp shows it:
+  slow: true
+  channels: [whatsapp]
+  steps:
+    - {traits: {hidesNumber: true}, say: Q1, read: A1, settle: true, stop: SIGTERM}
+    - start: {bot: {audience: me, channels: {whatsapp: {me: ["+{number}"]}}}}
+    - {say: Q4, report: {left: {stranger: 1}}}
+    - {traits: {}, say: Q2, read: A2}
+    - {traits: {hidesNumber: true}, say: Q3, read: A3}
+
 a guest who changes the number keeps the conversation, and the next holder does not get it:
   channels: [whatsapp_cloud]
   steps:

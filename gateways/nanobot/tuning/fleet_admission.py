@@ -121,7 +121,7 @@ def is_admitted(channel: Any, sender: object) -> bool:
 
 
 def is_blocked(channel: Any, sender: object) -> bool:
-    return bool(fleet_inbox.opened) and guest_id(channel.name, sender) in controls().blocked
+    return bool(fleet_inbox.opened) and controls().is_blocked(guest_id(channel.name, sender))
 
 
 def why_refused(channel: Any, sender: object) -> str:

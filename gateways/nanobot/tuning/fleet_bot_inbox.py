@@ -2,12 +2,14 @@
 
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import fleet_admission
 import fleet_desk
+import fleet_identities
 import fleet_people
 from fleet_attachments import words_of_all
 from fleet_bot import BOT
@@ -23,6 +25,7 @@ ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
 
 
 class BotInbox(Inbox):
+    is_bot = True
     # Only a command or a tool can end a turn without an answer.
     fate_of_silence = "no_reply" if BOT.opens("commands") or BOT.opens("sessions") else "unexplained"
 
@@ -30,8 +33,10 @@ class BotInbox(Inbox):
         self.agent.register_runtime_context_provider(self.local_time)
         # The first call reads the list of blocks and takeovers.
         controls()
-        # A block holds for the other ids of its guest only by this list.
-        self.lists.read(fleet_people.PEOPLE, fleet_people.load)
+        # A block holds for the other ids of its guest only by these lists.
+        for channel, path in fleet_people.FILES.items():
+            self.lists.read(path, partial(fleet_people.load, channel))
+        self.whatsapp_pairs: list[tuple[str, str]] = fleet_identities.read_library()
         if BOT.link_guests:
             find("fleet_links:start")()
         else:
@@ -46,6 +51,8 @@ class BotInbox(Inbox):
         protections = Path.home() / ".fleet-protections-due.json"
         if protections.exists():
             find("fleet_restores:protect_again")(protections)
+        fleet_identities.join_stored(self.whatsapp_pairs)
+        self.whatsapp_pairs.clear()
         reports().resume()
         due = Path.home() / ".fleet-erasures-due.json"
         if due.exists():

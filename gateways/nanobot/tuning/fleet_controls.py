@@ -111,8 +111,12 @@ class Controls:
         if kept != self.taken_over:
             await self.change(self.blocked, kept)
 
+    def is_blocked(self, guest: str) -> bool:
+        """A block, a conversation or a message may have any of a guest's ids."""
+        return bool(self.blocked) and not self.blocked.isdisjoint([guest, *all_ids(guest)])
+
     def silences(self, message: Any) -> bool:
-        return message.session_key in self.taken_over or sender_of(message) in self.blocked
+        return message.session_key in self.taken_over or self.is_blocked(sender_of(message))
 
 
 @functools.cache
@@ -176,7 +180,7 @@ async def keep_unanswered(message: Any) -> None:
     if not any(it.get(name) == mark for it in session.messages for name, mark in marks.items()):
         note_guest(session, message)
         await append(session, "user", message.content, marks | {"media": list(message.media)})
-    if why_silent(message) == "taken_over" and sender_of(message) not in controls().blocked:
+    if why_silent(message) == "taken_over" and not controls().is_blocked(sender_of(message)):
         answers = [time_of(it) for it in session.messages if it.get(BY_OWNER)]
         answered_at = max(answers, default=0)
         fleet_desk.begin_wait(message.session_key, sender_of(message), answered_at=answered_at)
@@ -218,7 +222,7 @@ async def is_unwanted(message: Any) -> bool:
     if message.sender_id != JOB_SENDER and message.channel != "system":
         return controls().silences(message)
     key = message.session_key
-    return key in controls().taken_over or await look(Sessions.guest_of, key) in controls().blocked
+    return key in controls().taken_over or controls().is_blocked(await look(Sessions.guest_of, key))
 
 
 async def take_over(request: Json) -> None:
@@ -233,7 +237,7 @@ async def answer_open_messages(found: Session) -> None:
     session = await inbox().agent.sessions.state.get(found.key)
     records = [it for it in session.messages if author_of(it) and not it.get("tool_calls")]
     authors = [author_of(it) for it in records]
-    if authors[-1:] != ["guest"] or found.guest in controls().blocked or is_busy(found.key):
+    if authors[-1:] != ["guest"] or controls().is_blocked(found.guest) or is_busy(found.key):
         return
     key = fingerprint(found.key, time.time())
     began, first_key = session.metadata.get(TURN, (0, key))
@@ -264,7 +268,7 @@ async def repeat_open_note(found: Session) -> None:
         if author_of(record) == "bot" and not record.get("tool_calls"):
             return
         if is_note(record):
-            if found.guest not in controls().blocked and not is_busy(found.key):
+            if not controls().is_blocked(found.guest) and not is_busy(found.key):
                 begin_turn(found, text_of(record), fingerprint(found.key, time.time()), {})
             return
 
@@ -289,7 +293,7 @@ def check_writable(found: Session, order: str) -> None:
     if order == "answer":
         if found.key not in controls().taken_over:
             raise Refusal("not_taken_over")
-    elif found.channel == OWN_CHANNEL or found.guest in controls().blocked:
+    elif found.channel == OWN_CHANNEL or controls().is_blocked(found.guest):
         raise Refusal("unsupported", "this guest is blocked, or has no chat service")
     # The end of a turn would overwrite the session.
     elif is_busy(found.key):
@@ -367,7 +371,8 @@ async def block(request: Json) -> None:
     keys = await sessions_of(guest)
     await end_turns(keys)
     fleet_desk.end_waits(*keys)
-    fleet_erasure.end_wait(guest)
+    for each in all_ids(guest):
+        fleet_erasure.end_wait(each)
 
 
 async def unblock(request: Json) -> None:
@@ -406,7 +411,7 @@ async def erase(request: Json) -> Json:
     await fleet_erasure.delete(agent, keys)
     if BOT.link_guests:
         await find("fleet_links:erase")(guest, request.get("keeps_links", False))
-    fleet_erasure.forget_ids({guest})
+    await fleet_erasure.forget_ids({guest})
     await fleet_erasure.scrub(agent)
     return {"erased": count, "guests": ids, "remains": fleet_erasure.remains(bool(shared))}
 

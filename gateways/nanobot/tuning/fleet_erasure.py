@@ -15,8 +15,15 @@ from typing import Any
 import fleet_desk
 from fleet_bot import BOT
 from fleet_patch import find
-from fleet_service import CLOUD
-from fleet_sessions import DATA, Refusal, Sessions, decoded, split_guest, stores
+from fleet_sessions import (
+    DATA,
+    Refusal,
+    Sessions,
+    decoded,
+    split_guest,
+    stores,
+    true_guest,
+)
 
 # Exists while the free pages of the store may hold erased words.
 SCRUB_DUE: Path = DATA / "inbox/scrub-due"
@@ -100,14 +107,12 @@ async def delete(agent: Any, keys: set[str]) -> None:
     await asyncio.to_thread(remove_files, agent, keys)
     for key in keys:
         await agent.sessions.state.delete(key)
-    forget_ids(keys)
+    await forget_ids(set(map(true_guest, keys)))
 
 
-def forget_ids(places: set[str]) -> None:
-    """Takes guests, or the keys of sessions."""
-    names = [person for channel, person in map(split_guest, places) if channel == CLOUD]
+async def forget_ids(guests: set[str]) -> None:
     # That module needs the controls, which need this one.
-    find("fleet_identities:forget")(names)
+    await find("fleet_identities:forget")(guests)
 
 
 async def scrub(agent: Any) -> None:

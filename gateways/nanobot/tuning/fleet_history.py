@@ -33,6 +33,7 @@ from fleet_sessions import (
     Refusal,
     Session,
     Sessions,
+    all_ids,
     author_of,
     milliseconds,
     read_asides,
@@ -164,7 +165,7 @@ class Reader:
             "message_count": self.sessions.message_count(session.key),
             "preview": cut(mark + next(filter(None, texts), ""), PREVIEW_CHARACTERS_MAX),
             "is_taken_over": session.key in self.taken_over,
-            "is_blocked": session.guest in self.blocked,
+            "is_blocked": not self.blocked.isdisjoint([session.guest, *all_ids(session.guest)]),
             "waits_since_ms": wait.get("since_ms", 0),
             "wait_reason": wait.get("reason", ""),
             "linked": linked_with(session.guest),
@@ -360,8 +361,9 @@ def answer(request: Json) -> Json:
     }
     if request["op"] not in reads:
         return ask_gateway(request)
-    with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
-        fleet_people.load(fleet_people.PEOPLE.read_text())
+    for channel, path in fleet_people.FILES.items():
+        with suppress(FileNotFoundError, ValueError, TypeError, AttributeError):
+            fleet_people.load(channel, path.read_text())
     lacks_links = BOT.link_guests and not importlib.import_module("fleet_linked").load_file(LINKS)
     # An erasure or an export must not seem complete while it skips linked ids.
     if lacks_links and request.get("guest"):

@@ -20,7 +20,7 @@ TOOL: str = "nanobot.agent.tools.cron:CronTool"
 async def take_turn(key: str) -> bool:
     """Counts a run like a message of the session's guest, and returns whether the job may run."""
     guest = await look(Sessions.guest_of, key)
-    if key in controls().taken_over or guest in controls().blocked:
+    if key in controls().taken_over or controls().is_blocked(guest):
         return False
     channel, person = split_guest(guest)
     if channel == fleet_inbox.OWN_CHANNEL or not BOT.is_guest(channel, person):

@@ -131,7 +131,7 @@ def joined(guest: str, other: str) -> list[str]:
 
 
 def is_blocked(guests: list[str]) -> bool:
-    return any(it in controls().blocked for guest in guests for it in all_ids(guest))
+    return any(map(controls().is_blocked, guests))
 
 
 def void_codes(ids: list[str]) -> None:
@@ -248,7 +248,7 @@ async def answer(message: Any) -> bool:
     """Answers a code or the word UNLINK, and returns whether the message needs no turn."""
     key: str = message.metadata[KEY]
     async with controls().lock:
-        if key not in inbox().questions or sender_of(message) in controls().blocked:
+        if key not in inbox().questions or controls().is_blocked(sender_of(message)):
             return False
         text, others = decide(message)
         if not text:

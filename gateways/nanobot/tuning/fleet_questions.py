@@ -76,6 +76,7 @@ def key_of(message: Any) -> str:
 
 class Inbox:
     fate_of_silence: str = "no_reply"
+    is_bot: bool = False
 
     def __init__(self, agent: Any, manager: Any) -> None:
         self.agent: Any = agent

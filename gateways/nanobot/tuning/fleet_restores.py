@@ -10,7 +10,7 @@ from fleet_bot import BOT
 from fleet_controls import controls, erase, is_channel, look, sender_of
 from fleet_inbox import inbox
 from fleet_patch import find
-from fleet_service import CLOUD, SMS
+from fleet_service import SMS
 from fleet_sessions import STOPPED, Sessions, all_ids, guest_id, true_guest
 from fleet_store import sync_folder
 
@@ -52,7 +52,7 @@ async def known_guests() -> set[str]:
         *(sender_of(it.message) for it in inbox().questions.values()),
         *map(true_guest, await fleet_erasure.sessions_with_jobs(inbox().agent)),
         *(guest_id(channel, it) for channel, it in paired if is_channel(channel)),
-        *(guest_id(CLOUD, it) for it in fleet_people.known),
+        *(guest_id(channel, it) for channel, known in fleet_people.people.items() for it in known),
         *(it for group in groups for it in group),
     }
 

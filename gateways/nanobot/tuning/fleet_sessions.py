@@ -204,6 +204,12 @@ class Sessions:
         wanted = all_ids(guest)
         return [it for it in self.select() if not guest or it.guest in wanted]
 
+    def on(self, channel: str) -> Iterator[Session]:
+        return self.select("AND key GLOB ?", f"{channel}:*")
+
+    def guests_on(self, channel: str) -> set[str]:
+        return {it.guest for it in self.on(channel)}
+
     def has(self, key: str) -> bool:
         return any(self.select("AND key = ?", key))
 

@@ -3,21 +3,29 @@
 The library, which is written in Go, acknowledges by itself. So this channel has no promise.
 """
 
+import asyncio
 import os
 import re
 import threading
+from contextlib import suppress
 from typing import Any
 
 from fleet_books import books
 from fleet_bot import VARIABLE
+from fleet_inbox import inbox
 from fleet_kinds import NOTES, describe, of_whatsapp
 from fleet_patch import Function, find, replaces, require_attributes
+from fleet_people import holders
 from fleet_service import Service, is_final_status, services
 from fleet_store import warn
 
 CHANNEL: str = "nanobot.channels.whatsapp.runtime:WhatsAppChannel"
-DIRECT_SERVERS: tuple[str, ...] = ("s.whatsapp.net", "lid")
+PHONES: str = "s.whatsapp.net"
+DIRECT_SERVERS: tuple[str, ...] = (PHONES, "lid")
 THREADS_END_S: float = 5
+
+# A known guest's message must not overtake an earlier one that still waits for its name.
+in_order: asyncio.Lock = asyncio.Lock()
 
 
 class WhatsApp(Service):
@@ -43,6 +51,25 @@ async def take_echo(event: Any) -> None:
         text = content.get("conversation") or content.get("extendedTextMessage", {}).get("text")
         take = find("fleet_echoes:take_echo")
         await take("whatsapp", chats, event.Info.ID, text or describe(content))
+
+
+async def name_sender(client: Any, source: Any) -> None:
+    """Gives the channel the guest's name, whichever of the guest's ids a message shows."""
+    jids = {it.Server: it for it in (source.SenderAlt, source.Sender)}
+    if "lid" in jids and PHONES not in jids:
+        # The library raises an error if it knows no number.
+        with suppress(find("neonize.exc:GetJIDFromStoreError")):
+            jids[PHONES] = await client.get_pn_from_lid(jids["lid"])
+    number, hidden = (jids[it].User if it in jids else "" for it in DIRECT_SERVERS)
+    await inbox().await_end_of_hold()
+    if source.Chat.Server in DIRECT_SERVERS and (number or hidden):
+        names = [await find("fleet_identities:meet")("whatsapp", number, hidden)]
+    else:
+        # The bot keeps no list of all members of the phone's groups.
+        names = holders("whatsapp", number, hidden)
+    if names:
+        # The channel takes the first number that it finds for the sender.
+        source.SenderAlt.User, source.SenderAlt.Server = names[0], PHONES
 
 
 async def pass_on(handle: Function, channel: Any, client: Any, event: Any) -> bool:
@@ -76,6 +103,9 @@ async def receive(original: Function, channel: Any, client: Any, event: Any) -> 
     fate = "unexplained" if source.Chat.Server in DIRECT_SERVERS else "group"
     books["whatsapp"].arrive(chat, event.Info.ID)
     try:
+        if inbox().is_bot:
+            async with in_order:
+                await name_sender(client, source)
         if not await pass_on(original, channel, client, event):
             fate = "notice"
     finally:

@@ -198,7 +198,7 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
 
     async def take_status(self, status: Json) -> None:
         ids = [str(status.get(it) or "") for it in ("recipient_id", "recipient_user_id")]
-        chat = next(iter(holders(*ids)), name_of(ids[0] or ids[1]))
+        chat = next(iter(holders(CLOUD, *ids)), name_of(CLOUD, ids[0] or ids[1]))
         key = fingerprint(CLOUD, status["id"])
         if status["status"] not in ("delivered", "read", "failed"):
             return
@@ -257,7 +257,8 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         is_changed = fingerprint(CLOUD, message["id"]) in inbox().store.known
         person = stated
         if "group_id" not in message and not is_changed:
-            person = await meet(message.get("from", ""), user_id or sender.get("user_id", ""))
+            own_id = user_id or sender.get("user_id", "")
+            person = await meet(CLOUD, message.get("from", ""), own_id)
         about = {"message_id": message["id"], "first_name": sender.get("profile", {}).get("name")}
         key = fingerprint(CLOUD, person, message["id"])
         kind = message.get("type", "")
@@ -286,7 +287,8 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         if echo.get("type") in NOTICES or "group_id" in echo:
             return
         number = str(echo.get("to") or "").removeprefix("+")
-        person = await meet(number, echo.get("to_user_id", "") if number else echo["to_user_id"])
+        user_id = echo.get("to_user_id", "") if number else echo["to_user_id"]
+        person = await meet(CLOUD, number, user_id)
         new = {f"{CLOUD}:{person}": guest_id(CLOUD, person)} if self.is_allowed(person) else {}
         await take_echo(CLOUD, {person}, echo["id"], words_of(echo), new)
         quotes().note(echo["id"], Mark.of(person, words_of(echo), time.time()))

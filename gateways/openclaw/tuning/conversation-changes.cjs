@@ -11,6 +11,7 @@ const { Refusal, toResponse } = require("./refusal.cjs");
 const retention = require("./retention.cjs");
 const { blocks, obstacle } = require("./silence.cjs");
 const { answer, endTurns, storeArrivals, takeOver, tellOwner } = require("./takeover.cjs");
+const { idsOf } = require("./whatsapp-numbers.cjs");
 
 const BLOCKS_MAX = 1000;
 const QUEUED_MAX = 32;
@@ -55,7 +56,7 @@ const CHANGES = {
   say: answer,
   take_over: takeOver,
   tell_owner: tellOwner,
-  unblock: async ({ guest }) => blocks().deleteOrThrow(comparable(guest)),
+  unblock: async ({ guest }) => idsOf(guest).forEach((id) => blocks().deleteOrThrow(id)),
 };
 
 /** @type {(request: { op: string }) => Promise<object>} */

@@ -10,6 +10,7 @@ const { desk: DESK } = require("./rules.json");
 const { blocks, isBlocked, takeovers, waits } = require("./silence.cjs");
 const { Activity, cut, shownText, toMessages } = require("./transcript.cjs");
 const { markRefused } = require("./unsent.cjs");
+const { idsOf } = require("./whatsapp-numbers.cjs");
 
 /**
  * @typedef {import("./session-store.cjs").Session} Session
@@ -63,9 +64,12 @@ const chatOf = (store, session) =>
   markRefused(session.key, asides.mergeInto(session.key, toMessages(store.allEntries(session))));
 
 /** @type {(sessions: Session[], guest?: string) => Session[]} */
-const conversationsOf = (sessions, guest) => sessions.filter((it) =>
-  it.updatedMs > 0 && !isJob(it.key) && Buffer.byteLength(it.key) <= ID_BYTES_MAX &&
-  (!guest || comparable(it.guest) === comparable(guest)));
+function conversationsOf(sessions, guest) {
+  const ids = guest && idsOf(guest);
+  return sessions.filter((it) =>
+    it.updatedMs > 0 && !isJob(it.key) && Buffer.byteLength(it.key) <= ID_BYTES_MAX &&
+    (!ids || ids.includes(comparable(it.guest))));
+}
 
 /** @type {(store: Store, session: Session) => object} */
 function describe(store, session) {

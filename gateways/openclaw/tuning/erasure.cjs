@@ -22,7 +22,8 @@ const { SessionStore, listDatabases } = require("./session-store.cjs");
 const { erasing, takeovers } = require("./silence.cjs");
 const { endTurns } = require("./takeover.cjs");
 const { isInTurn, noteAborted } = require("./unanswered.cjs");
-const { hiddenId } = require("./whatsapp-numbers.cjs");
+const { hiddenId, idsOf } = require("./whatsapp-numbers.cjs");
+const { forget, forgetOlder } = require("./whatsapp-people.cjs");
 
 /** @typedef {import("./session-store.cjs").Session} Session */
 
@@ -40,8 +41,11 @@ const find = (pattern) => fs.globSync(pattern, { cwd: HOME }).map((it) => `${HOM
 const rewrites = () => Records.of("rewrites");
 
 /** @type {(guest: string) => Session[]} */
-const sessionsOf = (guest) => SessionStore.read((store) => store.sessionsAndArchives())
-  .filter((it) => comparable(it.guest) === comparable(guest));
+function sessionsOf(guest) {
+  const ids = idsOf(guest);
+  return SessionStore.read((store) => store.sessionsAndArchives())
+    .filter((it) => ids.includes(comparable(it.guest)));
+}
 
 /** @type {(media?: { path?: string, url?: string }[]) => void} OpenClaw has each file twice. */
 function deleteMedia(media = []) {
@@ -57,18 +61,14 @@ function deleteMedia(media = []) {
 
 /** @type {(guest: string) => import("./erasure-rows.cjs").Chat} */
 function chatOf(guest) {
-  const { channel, person } = split(comparable(guest));
-  const ids = [person.replace(/^\+/, "")];
+  const { channel } = split(comparable(guest));
+  const ids = idsOf(guest).map((it) => split(it).person.replace(/^\+/, ""));
   // Other words occur in the keys of all guests, such as the account `default`.
   if (TESTED_CHANNELS.includes(channel) && !/^-?\d[\d-]*(@g\.us)?$/.test(ids[0])) {
     return { channel, isNamedIn: () => false };
   }
   // WhatsApp addresses most people by a second id, which hides the number.
-  if (channel === "whatsapp" && hiddenId(ids[0])) ids.push(hiddenId(ids[0]));
-  const mappings = `.openclaw/credentials/whatsapp/*/lid-mapping-${ids[0]}.json`;
-  for (const file of channel === "whatsapp" ? find(mappings) : []) {
-    ids.push(JSON.parse(fs.readFileSync(file, "utf8")));
-  }
+  if (channel === "whatsapp") ids.push(...ids.map(hiddenId).filter(Boolean));
   const pattern = new RegExp(`(^|[:+ ])(${ids.map(RegExp.escape).join("|")})($|[:@ ])`, "i");
   return { channel, isNamedIn: (text) => pattern.test(String(text ?? "")) };
 }
@@ -146,9 +146,9 @@ function listRemains(channel) {
  * @type {(request: { guest: string }, hasTurns?: boolean) => Promise<object>}
  */
 async function eraseGuest({ guest }, hasTurns = true) {
-  const id = comparable(guest);
+  const ids = idsOf(guest);
   const { deleteSessionEntry } = await importSdk("session-store-runtime");
-  erasing.add(id);
+  for (const id of ids) erasing.add(id);
   try {
     const sessions = sessionsOf(guest);
     // After a crash, only a session leads from a hash to the guest's waiting messages.
@@ -167,11 +167,14 @@ async function eraseGuest({ guest }, hasTurns = true) {
     }
     await eraseInChannel(guest, true);
     for (const file of listDatabases()) await rows.deleteUnusedChats(file, chatOf(guest));
-    Records.of("guests").erase((count) => comparable(count.id.replace(" ", ":")) === id);
+    Records.of("guests").erase((count) => ids.includes(comparable(count.id.replace(" ", ":"))));
     if (hasTurns) await rewriteFiles();
-    return { erased: sessions.length, remains: listRemains(split(id).channel) };
+    forget(ids);
+    // An older HOME may know the guest under only one of the ids.
+    const guests = ids.slice(1);
+    return { erased: sessions.length, guests, remains: listRemains(split(ids[0]).channel) };
   } finally {
-    erasing.delete(id);
+    for (const id of ids) erasing.delete(id);
   }
 }
 
@@ -203,6 +206,7 @@ async function eraseOlder(limitMs, inOrder) {
     await inOrder(() => eraseIfIdle(session, limitMs)).catch((error) => (failure = error));
   }
   if (rewrites().all.has("due")) await inOrder(rewriteFiles);
+  forgetOlder(limitMs);
   if (failure) throw failure;
 }
 

@@ -49,4 +49,4 @@ const handleUpdate = (handle) => async function receive(update, ...rest) {
   if (original) noteText(original);
 };
 
-module.exports = { countArrival, handleUpdate };
+module.exports = { countArrival, handleUpdate, isAdmitted };

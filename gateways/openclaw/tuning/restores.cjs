@@ -9,6 +9,7 @@ const { comparable } = require("./guest-ids.cjs");
 const { toResponse } = require("./refusal.cjs");
 const { SessionStore } = require("./session-store.cjs");
 const { blocks } = require("./silence.cjs");
+const { idsOf } = require("./whatsapp-numbers.cjs");
 
 /**
  * Matches `hash_guest` in crates/control/src/auth/secrets.rs.
@@ -46,7 +47,7 @@ async function eraseAgain(file) {
   try {
     const { key, guests } = JSON.parse(fs.readFileSync(file, "utf8"));
     const hashes = new Set(guests);
-    const isDue = (guest) => hashes.has(hashOf(key, guest));
+    const isDue = (guest) => idsOf(guest).some((it) => hashes.has(hashOf(key, it)));
     const sessions = SessionStore.read((store) => store.sessionsAndArchives())
       .filter((it) => isDue(it.guest));
     // The outbox sends as soon as this function waits.

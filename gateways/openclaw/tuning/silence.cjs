@@ -7,6 +7,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { BOT, CALLS_PERSON } = require("./bot.cjs");
 const { comparable, guestOf } = require("./guest-ids.cjs");
 const { Records } = require("./records.cjs");
+const { idsOf, people } = require("./whatsapp-numbers.cjs");
 
 /**
  * @typedef {object} Block
@@ -44,7 +45,7 @@ const waits = () => (CALLS_PERSON ? Records.of("waits") : NONE);
 const erasing = new Set();
 
 /** @type {(guest: string) => boolean} */
-const isBlocked = (guest) => blocks().all.has(comparable(guest)) || erasing.has(comparable(guest));
+const isBlocked = (guest) => idsOf(guest).some((it) => blocks().all.has(it) || erasing.has(it));
 
 /** @type {(key?: string) => boolean} */
 const isSilentIn = (key = "") => takeovers().all.has(key) || isBlocked(guestOf(key));
@@ -54,7 +55,9 @@ const isSilentTo = (guest) =>
   isBlocked(guest) || takeovers().all.values().some((it) => it.guest === comparable(guest));
 
 /** @type {() => string | undefined} Names the file for which all messages wait, below HOME. */
-const obstacle = () => blocks().lackingFile() ?? takeovers().lackingFile();
+const obstacle = () => blocks().lackingFile() ?? takeovers().lackingFile() ??
+  // A block holds for the other id of its guest only by these records.
+  (BOT ? people().lackingFile() : undefined);
 
 /** @returns {Promise<void>} */
 async function awaitEndOfHold() {

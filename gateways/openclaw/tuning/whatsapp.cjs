@@ -11,6 +11,7 @@ const { isBlocked } = require("./silence.cjs");
 const { noteReadable, noteUnreadable } = require("./unanswered.cjs");
 const { Inbox } = require("./whatsapp-inbox.cjs");
 const { madeUpNumber, sendToTrueAddresses } = require("./whatsapp-numbers.cjs");
+const { meet, nameOf } = require("./whatsapp-people.cjs");
 const { Sender } = require("./whatsapp-sender.cjs");
 
 /**
@@ -86,8 +87,10 @@ function admit({ baileys, inbox, sender }, accountId, { key, message, messageStu
   // The echo of a send comes before its acknowledgement, when the plugin does not know the id yet.
   if (key.fromMe && sender.ownIds.has(key.id)) return false;
   const phone = [key.remoteJid, key.remoteJidAlt].find((jid) => jid?.endsWith("@s.whatsapp.net"));
-  const numbers = [baileys.jidDecode(phone)?.user, madeUpNumber(key.remoteJid)];
-  if (numbers.some((it) => it && isBlocked(`whatsapp:${it}`))) {
+  const number = phone && `+${baileys.jidDecode(phone).user}`;
+  const hidden = madeUpNumber(key.remoteJid) ?? madeUpNumber(key.remoteJidAlt);
+  if (BOT && hidden && !key.fromMe) meet(hidden, number);
+  if ([number, hidden].some((it) => it && isBlocked(`whatsapp:${it}`))) {
     bookOf("whatsapp").leave("blocked");
     // The inbox need not wait for the spool's write.
     inbox.noteSpooled(key, 0);
@@ -160,8 +163,10 @@ const createWhatsAppMessageDeliveryCoordinator = (create) => (options) => {
       stop();
     };
   };
-  const resolveInboundJid = async (jid) =>
-    (await socketSession.resolveInboundJid(jid)) ?? madeUpNumber(jid);
+  const resolveInboundJid = async (jid) => {
+    const number = await socketSession.resolveInboundJid(jid);
+    return BOT ? nameOf(jid, number) : number ?? madeUpNumber(jid);
+  };
   const connectedAtMs = endOfHistoryMs(sock, baileys);
   const session = { ...socketSession, listen, resolveInboundJid, connectedAtMs };
   const enqueue = async (id, payload, ...rest) => {
