@@ -46,14 +46,18 @@ export function readPath(path) {
 
 /**
  * The account of one bot. Emits `text` (customer, text), `refused` (customer), `confirmed` and
- * `dropped` (a `Pending`), `webhook` (the method), `typing` (the customer), and `menu` (the
- * commands that chats offer).
+ * `dropped` (a `Pending`), `webhook` (the method), `reserved` (for a refused address), `typing`
+ * (the customer), and `menu` (the commands that chats offer).
  */
 export class TelegramBot extends EventEmitter {
   /** @type {Set<Pending>} */
   pending = new Set();
-  /** @type {{url: string, secret_token?: string} | undefined} */
+  /** @type {{url: string, secret_token?: string, ip_address?: string} | undefined} */
   webhook;
+  /** @type {string | undefined} Telegram resolves the webhook's name once, whatever fails later. */
+  resolved;
+  /** @type {string[]} Addresses that count as private. */
+  reserved = [];
   /** @type {Set<number>} the customers who have blocked the bot */
   blockedBy = new Set();
   /** @type {((method: string, parameters: any) => number | undefined) | undefined} Chooses a status for a call. */
@@ -79,6 +83,11 @@ export class TelegramBot extends EventEmitter {
   constructor(id = 1000) {
     super();
     this.#account = { id, is_bot: true, first_name: "Shop", username: "shop_bot" };
+  }
+
+  /** @returns {string | undefined} the only address that Telegram calls */
+  get address() {
+    return this.webhook && (this.webhook.ip_address ?? this.resolved);
   }
 
   /**
@@ -149,11 +158,17 @@ export class TelegramBot extends EventEmitter {
   }
 
   /** @type {(parameters: Record<string, string>) => Result | undefined} */
-  #refuseWebhook({ url, secret_token: secret = "" }) {
+  #refuseWebhook({ url, secret_token: secret = "", ip_address: address }) {
     if (performance.now() - this.#webhookSetAt < WEBHOOK_PAUSE_MS) {
       return { ...refusal(429, "Too Many Requests: retry after 1"), parameters: { retry_after: 1 } };
     }
     this.#webhookSetAt = performance.now();
+    if (this.reserved.includes(address)) {
+      // Telegram closes the previous webhook before it checks the address.
+      this.webhook = undefined;
+      this.emit("reserved");
+      return refusal(400, `Bad Request: bad webhook: IP address ${address} is reserved`);
+    }
     const why = [
       [() => !URL.canParse(url), "invalid webhook URL specified"],
       [() => !url.startsWith("https://"), "bad webhook: An HTTPS URL must be provided for webhook"],
@@ -203,7 +218,8 @@ export class TelegramBot extends EventEmitter {
         return success(chatOf(Number(parameters.chat_id)));
       case "getWebhookInfo": {
         const url = this.webhook?.url ?? "";
-        return success({ url, has_custom_certificate: false, pending_update_count: this.pending.size });
+        const info = { url, has_custom_certificate: false, ip_address: this.address };
+        return success({ ...info, pending_update_count: this.pending.size });
       }
       case "setWebhook":
       case "deleteWebhook":

@@ -29,7 +29,9 @@ export class Telegram extends EventEmitter {
   /** @type {Table} */
   keys = { token: "1000:made-up", me: [String(OWNER)] };
   /** @type {Table} What the bot has shown beside its texts. */
-  seen = { typings: 0, menu: [] };
+  seen = { typings: 0, menu: [], refused_addresses: 0 };
+  /** @type {string[]} Addresses at which no webhook arrives. */
+  unreachable = [];
 
   /** @type {() => Promise<void>} Sends the last update of the webhook again. */
   repeat;
@@ -44,7 +46,8 @@ export class Telegram extends EventEmitter {
   async #push() {
     for (; ; await sleep(PUSH_PAUSE_MS)) {
       const { webhook, pending: [first] } = this.bot;
-      if (!webhook || !first) continue;
+      this.seen.stated_address = webhook?.ip_address;
+      if (!webhook || !first || this.unreachable.includes(this.bot.address)) continue;
       const path = new URL(webhook.url).pathname.replace("/a/shop/bot", "");
       const headers = { "content-type": "application/json", "x-telegram-bot-api-secret-token": webhook.secret_token };
       const options = { method: "POST", headers, body: JSON.stringify(first.update) };
@@ -60,6 +63,7 @@ export class Telegram extends EventEmitter {
     void this.#push();
     this.bot.on("webhook", (method) => (this.seen.last_webhook_call = method));
     this.bot.on("text", (...heard) => this.emit("text", ...heard));
+    this.bot.on("reserved", () => (this.seen.refused_addresses += 1));
     this.bot.on("typing", () => (this.seen.typings += 1));
     this.bot.on("menu", (commands) => (this.seen.menu = commands));
     this.keys.server = await serve((request, response) => {

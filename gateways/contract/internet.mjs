@@ -12,10 +12,11 @@ import { TLSSocket } from "node:tls";
 import { PROVIDERS } from "./providers.mjs";
 
 export const WHATSAPP_HOST = "web.whatsapp.com";
+export const DOMAIN = "bots.example.com";
 export const PROVIDER_HOSTS = Object.values(PROVIDERS).map(({ url }) => new URL(url).host);
 const MAKE_IDENTITY = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - " +
   "-subj /CN=stand-in -addext subjectAltName=" +
-  [WHATSAPP_HOST, ...PROVIDER_HOSTS].map((it) => `DNS:${it}`).join();
+  [WHATSAPP_HOST, DOMAIN, ...PROVIDER_HOSTS].map((it) => `DNS:${it}`).join();
 
 /** @type {(server: net.Server) => Promise<number>} */
 async function listen(server) {

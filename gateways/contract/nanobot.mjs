@@ -61,7 +61,6 @@ export async function complete(stage, launch) {
   const { telegram, msteams } = launch.config.channels;
   if (msteams) Object.assign(msteams, { host: "127.0.0.1", port: stage.variables.webhook_port });
   if (telegram?.webhookUrl) telegram.webhookListenPort = stage.variables.telegram_port;
-  if (stage.agent.idle) launch.env.FLEET_IDLE = stage.agent.idle;
   launch.env.SSL_CERT_FILE = stage.internet.certificate;
   const { whatsapp } = stage.channels;
   if (whatsapp || stage.agent.direct) {

@@ -178,6 +178,7 @@ export class Scene {
     } finally {
       channel.off("text", hear).setTrouble?.();
       if (channel.bot) channel.bot.refuses = undefined;
+      channel.unreachable &&= [];
       Object.values(this.held).forEach((release) => release());
       stage.isShareTiny = false;
       if (JSON.stringify(steps).includes('"edit_bot"')) stage.editBot({});

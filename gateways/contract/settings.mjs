@@ -12,6 +12,8 @@ import { fileURLToPath } from "node:url";
  * @property {string} model
  * @property {Table} properties as in `fleet-cluster.model`
  * @property {boolean} [direct] true if the gateway calls the provider itself
+ * @property {string} [idle]
+ * @property {import("./voters.mjs").State[]} [voters]
  */
 
 export const ROOT = fileURLToPath(new URL("../..", import.meta.url));

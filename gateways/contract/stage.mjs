@@ -14,6 +14,7 @@ import { Model } from "./model.mjs";
 import { PROVIDERS } from "./providers.mjs";
 import * as settings from "./settings.mjs";
 import { Shop } from "./shop.mjs";
+import { Voters } from "./voters.mjs";
 
 /**
  * @typedef {import("./settings.mjs").Table} Table
@@ -64,6 +65,7 @@ export class Stage {
     this.runtime = settings.readRuntime(name);
     this.host = new Host(installation);
     this.internet = new Internet(this.host.work);
+    this.voters = new Voters(this.host.work, this.internet.certificate);
   }
 
   /** @returns {Promise<void>} */
@@ -182,6 +184,11 @@ export class Stage {
     for (const it of TEMPLATES) rmSync(`${this.variables.workspace}/${it}`, { force: true });
     this.launch = this.prepare(agent);
     await this.gateway.complete(this, this.launch);
+    if (agent.idle) this.launch.env.FLEET_IDLE = agent.idle;
+    if (agent.voters) {
+      await this.voters.set(agent.voters, this.channels.telegram);
+      this.voters.surround(this.launch);
+    }
     for (const ending of ["", ...(runtime.config.own?.copies ?? [])]) {
       host.write(`${host.home}/${runtime.config.path}${ending}`, JSON.stringify(this.launch.config));
     }

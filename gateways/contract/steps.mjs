@@ -134,6 +134,8 @@ const OF_FAULTS = {
     bot.refuses = (called, sent) =>
       fits([called, sent.text], [method, text]) && (times -= 1) >= 0 ? status : undefined;
   },
+  /** Gives each voter behind the domain a state of `voters.mjs`. Telegram resolves the first. */
+  voters: ({ stage, channel }, states) => stage.voters.set(states, channel),
   failures: ({ channel }, codes) => (channel.failures = codes),
   forget_sends: ({ channel }) => (channel.seen.sends = 0),
   health: ({ channel }, health) => (channel.health = health),
@@ -330,10 +332,11 @@ export const STEPS = {
   },
   /** Keeps the present time in a variable, rounded down to a second as the services do. */
   now: ({ variables }, name) => (variables[name] = Date.now() - (Date.now() % 1000)),
-  async timed(scene, { steps }) {
+  async timed(scene, { steps, limit_s = Infinity }) {
     const beganMs = Date.now();
     await scene.run(steps);
     scene.figures.seconds = (Date.now() - beganMs) / 1000;
+    expect(scene.figures.seconds, `<${limit_s}`);
   },
   /** Lets a fault last, or shows that something does not happen. */
   pause_s: (_, seconds) => sleep(seconds * 1000),

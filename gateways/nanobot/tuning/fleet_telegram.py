@@ -13,6 +13,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+import fleet_telegram_webhook
 from fleet_books import books
 from fleet_bot import VARIABLE
 from fleet_inbox import inbox
@@ -185,6 +186,7 @@ def guard() -> None:
     find(MODULE).RESTART_BACKOFF_MAX_SECONDS = CONNECT_PAUSE_MAX_S
     telegram = Telegram()
     read_all_kinds()
+    fleet_telegram_webhook.apply()
 
     @replaces(CHANNEL, "start")
     async def make_queue(original: Function, channel: Any) -> None:

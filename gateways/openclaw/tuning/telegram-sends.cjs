@@ -18,6 +18,11 @@ async function watch(call, method, payload, signal) {
   if (method === "sendChatAction" && isSilentTo(`telegram:${payload.chat_id}`)) {
     return { ok: true, result: true };
   }
+  if (method === "setWebhook") {
+    const response = await call(method, payload, signal);
+    if (response.ok) require("./telegram-webhook.cjs").watchWebhook(call, payload);
+    return response;
+  }
   if (!WRITES.test(method)) return call(method, payload, signal);
   const chat = String(payload.chat_id);
   // The plugin repeats a failed send by itself, perhaps after a block or during an erasure.
