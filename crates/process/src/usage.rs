@@ -2,32 +2,22 @@
 
 use std::{
     collections::HashSet,
-    fs::{self, File, OpenOptions},
-    io,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{MetadataExt, OpenOptionsExt},
-    },
-    path::{Path, PathBuf},
+    fs, io,
+    os::{fd::AsRawFd, unix::fs::MetadataExt},
+    path::Path,
 };
 
 use nix::{errno::Errno, libc};
-use walkdir::WalkDir;
+use walkdir::cursor::Cursor;
 
 /// Unit of `st_blocks`, whatever the file system's own block size is. See `stat(2)`.
 pub(crate) const BLOCK_BYTES: u64 = 512;
 /// Minimum size that a file counts for, in bytes.
 pub(crate) const FILE_BYTES: u64 = 4_096;
 
-/// Maximum number of path segments that [`walk`] follows one after another. A segment ends at the
-/// kernel's limit for paths or after [`OPEN_MAX`] directories.
-///
-/// Each segment needs stack space and up to [`OPEN_MAX`] file descriptors, of which a process
+/// Maximum depth that [`walk`] follows. Each level holds a file descriptor, of which a process
 /// usually has 1,024.
-const PATHS_MAX: usize = 16;
-/// Maximum depth of a segment. All its directories stay open at once, because the walker would
-/// otherwise keep the unread names of a closed directory in memory, which may be millions.
-const OPEN_MAX: usize = 32;
+const DEPTH_MAX: usize = 512;
 
 /// Calls `each` for `root` and for everything below it on the same file system. The contents of a
 /// directory come before the directory. Errors of reading, and errors that `each` returns, are
@@ -35,7 +25,7 @@ const OPEN_MAX: usize = 32;
 ///
 /// Files can be nested deeper than the kernel's limit for paths (`PATH_MAX`), and any user who can
 /// write there can cause that. The path that `each` receives then begins at a file descriptor in
-/// `/proc/self/fd`. This works for up to [`PATHS_MAX`] segments.
+/// `/proc/self/fd`. This works for up to [`DEPTH_MAX`] levels.
 ///
 /// # Errors
 /// The first error that `each` returns for an error.
@@ -43,46 +33,26 @@ pub fn walk(
     root: &Path,
     each: &mut dyn FnMut(io::Result<&Path>) -> io::Result<()>,
 ) -> io::Result<()> {
-    walk_from(root, PATHS_MAX, each)
-}
-
-fn walk_from(
-    root: &Path,
-    paths_left: usize,
-    each: &mut dyn FnMut(io::Result<&Path>) -> io::Result<()>,
-) -> io::Result<()> {
-    let walker = WalkDir::new(root).max_depth(OPEN_MAX).max_open(OPEN_MAX);
-    for entry in walker.contents_first(true).same_file_system(true) {
-        let (path, error) = match entry {
-            Ok(entry) if entry.depth() == OPEN_MAX && entry.file_type().is_dir() => {
-                (entry.into_path(), Errno::ENAMETOOLONG.into())
+    let walker = Cursor::builder().max_depth(DEPTH_MAX).contents_first(true);
+    let mut cursor: Cursor = walker.same_file_system(true).build(root);
+    while let Some(found) = cursor.next() {
+        let visited = found.map_err(io::Error::from).and_then(|found| {
+            let entry = found.dir_entry();
+            if entry.depth() == DEPTH_MAX && entry.file_type().is_dir() {
+                return Err(Errno::ENAMETOOLONG.into());
             }
-            Ok(entry) => match each(Ok(entry.path())) {
-                Ok(()) => continue,
-                Err(error) => (entry.into_path(), error),
-            },
-            Err(error) => (error.path().unwrap_or(root).to_owned(), error.into()),
-        };
-        if !is_too_deep(&error) || paths_left == 0 {
-            each(Err(error))?;
-            continue;
-        }
-        match shorten(&path) {
-            Ok((_directory, path)) => walk_from(&path, paths_left - 1, each)?,
-            Err(error) => each(Err(error))?,
-        }
+            let is_long: bool = entry.path().as_os_str().len() >= libc::PATH_MAX as usize;
+            match found.parent().filter(|_| is_long) {
+                Some(parent) => {
+                    let parent: String = format!("/proc/self/fd/{}", parent.as_raw_fd());
+                    each(Ok(&Path::new(&parent).join(entry.file_name())))
+                }
+                None => each(Ok(entry.path())),
+            }
+        });
+        visited.or_else(|error| each(Err(error)))?;
     }
     Ok(())
-}
-
-/// Opens the directory of `path`. Returns it with a short path to the same file, which is valid
-/// while the directory is open.
-fn shorten(path: &Path) -> io::Result<(File, PathBuf)> {
-    let (directory, name) = path.parent().zip(path.file_name()).ok_or(Errno::ENAMETOOLONG)?;
-    let flags = libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW;
-    let directory = OpenOptions::new().read(true).custom_flags(flags).open(directory)?;
-    let path = format!("/proc/self/fd/{}", directory.as_raw_fd());
-    Ok((directory, Path::new(&path).join(name)))
 }
 
 fn is_too_deep(error: &io::Error) -> bool {
@@ -127,7 +97,7 @@ mod tests {
         fs::hard_link(dir.path().join("a/b"), dir.path().join("another")).unwrap();
         let more = disk_usage(dir.path()).unwrap() - empty;
         assert!((1 << 20..(1 << 20) + 65_536).contains(&more), "{more}");
-        let deep = dir.path().join("d/".repeat(3 * OPEN_MAX));
+        let deep = dir.path().join("d/".repeat(96));
         fs::create_dir_all(&deep).unwrap();
         let empty = disk_usage(dir.path()).unwrap();
         fs::write(deep.join("deep"), vec![1; 1 << 20]).unwrap();
@@ -151,7 +121,7 @@ mod tests {
     #[test]
     fn deep_directories_are_counted_up_to_a_limit() {
         let dir = tempfile::tempdir().unwrap();
-        bury(dir.path(), 25 * PATHS_MAX);
+        bury(dir.path(), DEPTH_MAX + 1);
         assert_eq!(disk_usage(dir.path()), None);
         let dir = tempfile::tempdir().unwrap();
         bury(dir.path(), 50);
