@@ -303,7 +303,8 @@ impl ManifestService for Manifests {
     ) -> Result<Response<fleet_export::Parts>, Status> {
         let fleet = resource::parse_fleet("name", &request.get_ref().name)?;
         let call = self.admit(&request, fleet_export::PATIENCE)?;
-        self.begin_export(call, fleet).await.map(Response::new)
+        let may_lack_deleted: bool = request.get_ref().without_deleted_agents;
+        self.begin_export(call, fleet, may_lack_deleted).await.map(Response::new)
     }
 
     async fn export_manifest(

@@ -65,6 +65,9 @@ pub enum Hosting {
         /// Replace the file if it exists
         #[arg(long)]
         force: bool,
+        /// Accept an archive without the data of deleted agents, whose HOMEs are still there
+        #[arg(long)]
+        without_deleted_agents: bool,
     },
     /// Show the state of each fleet, and its cost in this month and the last
     Summary {
@@ -163,8 +166,9 @@ async fn wait_for_agents(client: &Client, parent: String, goal: Goal, wait: Wait
 pub async fn run(global: &Global, client: &Client, command: Hosting) -> Result<()> {
     match command {
         Hosting::Copy(args) => copy(global, client, args).await,
-        Hosting::Export { name, file, force } => {
-            let request = v1::ExportFleetRequest { name: format!("fleets/{name}") };
+        Hosting::Export { name, file, force, without_deleted_agents } => {
+            let request =
+                v1::ExportFleetRequest { name: format!("fleets/{name}"), without_deleted_agents };
             let open = async {
                 let parts = call!(client, ManifestServiceClient::export_fleet, request).await?;
                 Ok(parts.map_ok(|part| part.data))

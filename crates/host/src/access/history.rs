@@ -53,6 +53,8 @@ struct Call {
     id: AgentId,
     assignment: Arc<Assignment>,
     is_about_knowledge: bool,
+    /// True for the export of knowledge, which a bot keeps even without the key `knowledge`.
+    is_export: bool,
 }
 
 impl Call {
@@ -114,7 +116,7 @@ impl Call {
 
     fn knowledge_command(&self) -> Result<History, Status> {
         let Self { host, id, assignment, .. } = self;
-        if !host.bot_of(id).is_some_and(|bot| bot.knowledge) {
+        if !host.bot_of(id).is_some_and(|bot| bot.knowledge || self.is_export) {
             return Err(
                 self.unsupported("searches no files: add `knowledge: true` to its key `bot`")
             );
@@ -399,8 +401,13 @@ impl Host {
         is_lifted: bool,
     ) -> Result<(), Status> {
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
-        let call =
-            Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge: false };
+        let call = Call {
+            host: self.clone(),
+            id: id.clone(),
+            assignment,
+            is_about_knowledge: false,
+            is_export: false,
+        };
         if self.bot_of(id).is_none() {
             return Err(call.unsupported("has no guests: give the agent the key `bot`"));
         }
@@ -416,7 +423,9 @@ impl Host {
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
         let is_about_knowledge = request.is_about_knowledge();
         let _permit = if is_about_knowledge { &SEARCHES } else { &CALLS }.permit(id)?;
-        let call = Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge };
+        let is_export: bool = matches!(request, Request::ExportKnowledge { .. });
+        let call =
+            Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge, is_export };
         let planning = call.clone();
         let spec = spawn_blocking(move || planning.launch_spec()).await;
         let spec = spec.map_err(|error| call.away(error))??;

@@ -39,6 +39,13 @@ pub struct File {
 }
 
 impl File {
+    /// Takes `stopped` out of an agent's entry.
+    pub fn leave_running(&mut self, fleet: &str, agent: &str) {
+        if let Some(entry) = self.fleets.get_mut(fleet).and_then(|it| it.agents.get_mut(agent)) {
+            entry.stopped = None;
+        }
+    }
+
     /// Reads a single manifest from its text.
     #[cfg(test)]
     pub fn parse(text: &Text) -> Result<Self, TextError> {

@@ -30090,6 +30090,10 @@ pub struct ExportFleetRequest {
     /// Resource name of the fleet: "fleets/{fleet}". Required.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// Accept an archive without the data in the HOMEs that deleted agents have left. Otherwise such a
+    /// HOME fails the call with EXPORT_INCOMPLETE.
+    #[prost(bool, tag = "2")]
+    pub without_deleted_agents: bool,
 }
 impl ::prost::Name for ExportFleetRequest {
     const NAME: &'static str = "ExportFleetRequest";

@@ -1,21 +1,72 @@
-//! The export of a fleet refuses what it may not or cannot read. Cluster tests open the archives.
+//! The export of a fleet refuses what it may not or cannot read. Cluster tests export real bots.
 
+use std::io::Read;
+
+use flate2::read::GzDecoder;
 use fleet_client::Link;
+use fleet_proto::error::reason;
 use fleet_proto::v1::{
-    ExportFleetRequest, GrantRole, ListAuditEntriesRequest, PurgeFleetRequest, Role,
-    audit_service_client::AuditServiceClient, fleet_service_client::FleetServiceClient,
+    DeleteAgentRequest, ExportFleetRequest, GrantRole, ListAuditEntriesRequest, PurgeFleetRequest,
+    Role, SuspendFleetRequest, audit_service_client::AuditServiceClient,
+    fleet_service_client::FleetServiceClient, hosting_service_client::HostingServiceClient,
     manifest_service_client::ManifestServiceClient,
 };
-use fleet_testbed::run;
+use fleet_testbed::{agent_name, run, within};
+use futures::future::try_join_all;
 use tonic::{Code, Status};
 
-use crate::api::assert_refused;
+use crate::{api::assert_refused, stored_webhooks};
 
-async fn export(link: &Link, name: &str) -> Result<(), Status> {
-    let request = ExportFleetRequest { name: name.into() };
+async fn archive(link: &Link, request: ExportFleetRequest) -> Result<String, Status> {
     let mut parts = ManifestServiceClient::new(link.clone()).export_fleet(request).await?;
-    while parts.get_mut().message().await?.is_some() {}
-    Ok(())
+    let mut packed = Vec::new();
+    while let Some(part) = parts.get_mut().message().await? {
+        packed.extend(part.data);
+    }
+    let mut plain = Vec::new();
+    GzDecoder::new(&packed[..]).read_to_end(&mut plain).unwrap();
+    Ok(String::from_utf8_lossy(&plain).into())
+}
+
+async fn export(link: &Link, name: &str) -> Result<String, Status> {
+    archive(link, ExportFleetRequest { name: name.into(), ..Default::default() }).await
+}
+
+#[test]
+fn an_export_lacks_no_waiting_webhook_and_no_deleted_agent_unasked() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        stored_webhooks::create(bed).await;
+        bed.create_agent("f/gone").await;
+        bed.wait_ready("f/gone").await;
+        assert_eq!(stored_webhooks::post(bed, 1, "/in/x?key=hidden", "A table for two").await, 202);
+        let suspend = SuspendFleetRequest { name: "fleets/f".into(), ..Default::default() };
+        HostingServiceClient::new(bed.admin()).suspend_fleet(suspend).await.unwrap();
+        let admin = bed.node(1).with_token(&bed.grant("shop", GrantRole::Admin, &[]).await);
+        let all = export(&admin, "fleets/f").await.unwrap();
+        assert!(all.contains("A table for two") && !all.contains("hidden"), "{all}");
+        assert!(!all.contains("\"stopped\""), "{all}");
+
+        let delete = DeleteAgentRequest { name: agent_name("f/gone"), ..Default::default() };
+        bed.agents().delete_agent(delete).await.unwrap();
+        within(60, "the refusal", async || {
+            let refused = export(&admin, "fleets/f").await.err()?;
+            (reason(&refused)? == "EXPORT_INCOMPLETE").then_some(())
+        })
+        .await;
+        let request = ExportFleetRequest { name: "fleets/f".into(), without_deleted_agents: true };
+        assert!(archive(&admin, request).await.unwrap().contains("\"gone\""));
+    });
+}
+
+#[test]
+fn the_exports_of_one_grant_wait_for_each_other() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        let token = bed.grant_with("shop", GrantRole::Deployer, &["f"], &["conversations"]).await;
+        let shop = bed.node(1).with_token(&token);
+        try_join_all((0..4).map(|_| export(&shop, "fleets/f"))).await.unwrap();
+    });
 }
 
 #[test]
